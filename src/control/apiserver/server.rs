@@ -30,6 +30,7 @@ use tracing::{debug, error, info, warn};
 use crate::access::limiter::{Limiter, Permit};
 use crate::api::Api;
 use crate::cluster::Cluster;
+use crate::http::unread_body::UnreadBody;
 use crate::http::{body, reply};
 use crate::options::{NODES_FACTOR, Options};
 use crate::router;
@@ -204,10 +205,17 @@ async fn connection(
     let idle = idle(Arc::clone(&requested), head_deadline);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         requested.store(true, Ordering::Relaxed);
-        let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
+        let mut request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
+        let unread = UnreadBody::track(&mut request);
         let (api, caller) = (Arc::clone(&api), caller.clone());
         // In a box: HTTP/2 keeps the memory of this future until the response's body ends, for a watch its whole life.
-        Box::pin(async move { Ok::<_, Infallible>(answer(api, from, caller, request).await) })
+        Box::pin(async move {
+            let mut response = answer(api, from, caller, request).await;
+            if let Some(unread) = unread {
+                unread.finish(&mut response).await;
+            }
+            Ok::<_, Infallible>(response)
+        })
     });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(head_deadline).max_buf_size(HEADER_BYTES_MAX as usize);

@@ -6,5 +6,6 @@ pub mod document;
 pub mod negotiate;
 pub mod query;
 pub mod reply;
+pub mod unread_body;
 pub mod websocket;
 pub mod yaml;

@@ -123,6 +123,36 @@ async fn connection_without_a_request_times_out() {
     while !String::from_utf8_lossy(&next(&mut watching).await.expect("an event").1).contains("ADDED") {}
 }
 
+/// All that the server sends in response to HTTP/1 requests, until it closes the connection.
+async fn exchange(mut stream: TlsStream<TcpStream>, requests: String) -> String {
+    let mut received = Vec::new();
+    stream.write_all(requests.as_bytes()).await.unwrap();
+    stream.flush().await.unwrap();
+    let _ = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut received)).await.expect("its end");
+    String::from_utf8(received).unwrap()
+}
+
+#[tokio::test]
+async fn connection_serves_the_next_request_after_a_refusal_with_an_unread_body() {
+    let served = served_with(Options::default()).await;
+    // More than the server receives together with the head.
+    let body = " ".repeat(200_000);
+    let refused = format!("POST /api/v1/none HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let next = "GET /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
+    let received = exchange(served.dial(true, false).await, refused + next).await;
+    assert!(received.starts_with("HTTP/1.1 404") && received.contains("HTTP/1.1 200"), "{received}");
+}
+
+#[tokio::test]
+async fn refusal_announces_the_end_of_the_connection_if_the_body_is_large_or_missing() {
+    let served = served_with(Options::default()).await;
+    for headers in ["content-length: 300000", "content-length: 9", "content-length: 9\r\nexpect: 100-continue"] {
+        let request = format!("POST /api/v1/none HTTP/1.1\r\nhost: a\r\n{headers}\r\n\r\n");
+        let received = exchange(served.dial(true, false).await, request).await;
+        assert!(received.starts_with("HTTP/1.1 404") && received.contains("connection: close"), "{received}");
+    }
+}
+
 #[tokio::test]
 async fn unfinished_body_gets_504_after_the_request_timeout() {
     let served = served_with(Options { request_deadline: Duration::from_millis(500), ..Options::default() }).await;
