@@ -52,11 +52,12 @@ def diverging_fields(kind: Kind, request: Request, current: Json) -> Iterator[st
         written(request, "rules") == [] or '"remove", "path": "/rules/0"' in json.dumps(request.body)
     ):
         yield from ("rules", OWNERS)
+    # A dry run of a creation echoes the request's version in Kubernetes. A POST may only have version 0.
+    version = written(request, "metadata/resourceVersion")
+    if not current and "dryRun" in request.query and (version == "0" if request.method == "POST" else version):
+        yield "metadata/resourceVersion"
     if request.method == "POST":
         return
-    # A dry run of a creation by apply or PUT echoes the request's version in Kubernetes.
-    if not current and "dryRun" in request.query and written(request, "metadata/resourceVersion"):
-        yield "metadata/resourceVersion"
     # Barque allocates no node port in the write that removes the last finalizer, and so the Service.
     is_node_port = (written(request, "spec/type") or value_at(current, "spec/type")) == "NodePort"
     if is_node_port and is_terminating(current):
