@@ -13,6 +13,7 @@ use http::{HeaderValue, Request, Response, Version};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::body::Incoming;
 
@@ -42,19 +43,32 @@ impl UnreadBody {
 
     /// Discards the rest of the body, or announces in the response that the connection ends.
     pub async fn finish<B>(mut self, response: &mut Response<B>) {
-        let Ok(rest) = self.rest.try_recv() else { return };
-        if rest.is_end_stream() || response.status().is_informational() {
+        if response.status().is_informational() {
             return;
         }
-        let is_small = rest.size_hint().upper().is_some_and(|bytes| bytes <= BYTES_MAX);
-        if self.expects_continue || !is_small || tokio::time::timeout(WAIT_MAX, discard(rest)).await.is_err() {
+        let is_complete = match self.rest.try_recv() {
+            Err(TryRecvError::Closed) => true,
+            // A proxy still has it, but the other server has answered and may not read on.
+            Err(TryRecvError::Empty) => false,
+            Ok(rest) => !self.expects_continue && tokio::time::timeout(WAIT_MAX, discard(rest)).await == Ok(true),
+        };
+        if !is_complete {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
     }
 }
 
-async fn discard(mut body: Incoming) {
-    while let Some(Ok(_)) = body.frame().await {}
+/// Reads a body without keeping it; returns whether it has ended within [`BYTES_MAX`].
+async fn discard(mut body: Incoming) -> bool {
+    let mut read = 0;
+    while body.size_hint().lower().saturating_add(read) <= BYTES_MAX {
+        match body.frame().await {
+            Some(Ok(frame)) => read += frame.data_ref().map_or(0, Bytes::len) as u64,
+            Some(Err(_)) => break,
+            None => return true,
+        }
+    }
+    false
 }
 
 /// A body that is handed back if it is dropped before its end.
@@ -69,7 +83,7 @@ impl Body for Tracked {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<std::io::Result<Frame<Bytes>>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        if !matches!(frame, Some(Ok(_))) {
+        if !matches!(frame, Some(Ok(_))) || self.body.is_end_stream() {
             self.rest = None;
         }
         Poll::Ready(frame)
@@ -89,6 +103,26 @@ impl Drop for Tracked {
         if let Some(rest) = self.rest.take() {
             // Nobody waits for it once the response has begun.
             let _ = rest.send(std::mem::take(&mut self.body));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Full;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn body_that_another_task_holds_closes_the_connection_unless_it_was_read() {
+        for is_read in [false, true] {
+            let mut request = Request::new(Full::new(Bytes::from("a")).map_err(std::io::Error::other).boxed_unsync());
+            let (unread, mut response) = (UnreadBody::track(&mut request).unwrap(), Response::new(()));
+            if is_read {
+                request.body_mut().frame().await.unwrap().unwrap();
+            }
+            unread.finish(&mut response).await;
+            assert_eq!(response.headers().contains_key(CONNECTION), !is_read);
         }
     }
 }

@@ -137,10 +137,14 @@ async fn connection_serves_the_next_request_after_a_refusal_with_an_unread_body(
     let served = served_with(Options::default()).await;
     // More than the server receives together with the head.
     let body = " ".repeat(200_000);
-    let refused = format!("POST /api/v1/none HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let fixed = format!("content-length: {}\r\n\r\n{body}", body.len());
+    let chunked = format!("transfer-encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len());
     let next = "GET /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-    let received = exchange(served.dial(true, false).await, refused + next).await;
-    assert!(received.starts_with("HTTP/1.1 404") && received.contains("HTTP/1.1 200"), "{received}");
+    for body in [fixed, chunked] {
+        let requests = format!("POST /api/v1/none HTTP/1.1\r\nhost: a\r\n{body}{next}");
+        let received = exchange(served.dial(true, false).await, requests).await;
+        assert!(received.starts_with("HTTP/1.1 404") && received.contains("HTTP/1.1 200"), "{received}");
+    }
 }
 
 #[tokio::test]
