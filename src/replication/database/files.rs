@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+
 /// Files by path. Every call may block.
 pub trait Files: Send + Sync {
     /// The paths of the files in a directory.
@@ -37,6 +39,9 @@ pub trait File: Send + Sync {
 
     /// Makes its content durable.
     fn sync(&self) -> io::Result<()>;
+
+    /// Advises the kernel to drop the synced pages before the offset `end` from the page cache.
+    fn drop_cache(&self, _end: u64) {}
 }
 
 /// Reads or writes a [`File`] from its beginning.
@@ -53,6 +58,10 @@ impl Cursor {
 
     pub(crate) fn file(&self) -> &dyn File {
         &*self.file
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset
     }
 }
 
@@ -117,5 +126,10 @@ impl File for fs::File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    fn drop_cache(&self, end: u64) {
+        // Without it the pages are only reclaimed later.
+        let _ = posix_fadvise(self, 0, end.try_into().unwrap_or(0), PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
 }

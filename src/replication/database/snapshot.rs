@@ -84,7 +84,8 @@ impl Snapshots {
     /// [`Error::Damaged`] when a checksum or the end is wrong; [`Error::Disk`].
     pub fn commit(&self, temporary: &Path) -> Result<PathBuf, Error> {
         let file = self.open_file(temporary)?;
-        check(&file, temporary)?;
+        let input = BufReader::with_capacity(BUFFER_BYTES, PacedFile::new(Arc::clone(&file)));
+        Reader::begin(input, temporary)?.try_for_each(|record| record.map(drop))?;
         let number = self.next.fetch_add(1, Ordering::SeqCst);
         let path = self.dir.join(format!("{PREFIX}{number:020}"));
         file.sync()
