@@ -181,8 +181,12 @@ impl Object {
         })
     }
 
-    /// Makes an object of its top-level members, sorted by key, whose values `write` serializes.
-    fn assemble<'a, T>(
+    /// Makes an object of its top-level members, sorted by key, whose values `write` serializes. The caller ensures
+    /// that the values are canonical, include `metadata`, and agree with `meta`.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] when `write` fails.
+    pub fn assemble<'a, T>(
         meta: IndexedMeta,
         members: impl Iterator<Item = (&'a str, T)>,
         write: impl Fn(&mut Vec<u8>, &str, T) -> serde_json::Result<()>,

@@ -1,7 +1,8 @@
 //! Notes and the Event objects made of them. Pure.
 
 use jiff::Timestamp;
-use objects::{Key, time};
+use objects::{IndexedMeta, Key, Object, time};
+use serde::Serializer;
 use serde_json::{Value, json};
 use state::Stored;
 
@@ -59,7 +60,7 @@ impl Note {
     pub fn key(&self) -> Key {
         let regarding = &self.regarding;
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-        let kind = if self.warning { "Warning" } else { "Normal" };
+        let kind = self.event_type();
         for part in
             [&*regarding.uid, &*regarding.name, &*regarding.kind, &*self.reason, &*self.message, self.component, kind]
         {
@@ -70,6 +71,10 @@ impl Note {
         }
         let name = cut(&regarding.name, NAME_MAX);
         Key::new("events", self.namespace(), &format!("{name}.{hash:016x}"))
+    }
+
+    fn event_type(&self) -> &'static str {
+        if self.warning { "Warning" } else { "Normal" }
     }
 
     /// The namespace of the note's event.
@@ -101,7 +106,7 @@ impl Note {
                 "name": regarding.name,
                 "uid": regarding.uid,
             },
-            "type": if self.warning { "Warning" } else { "Normal" },
+            "type": self.event_type(),
             "reason": self.reason,
             "message": cut(&self.message, MESSAGE_MAX),
             "source": {"component": self.component},
@@ -112,6 +117,68 @@ impl Note {
             "count": times,
         })
     }
+
+    /// The stored form of a new [event](Self::event), serialized without building a value. `key` is [`Self::key`], `times`
+    /// is positive, and `at` is the formatted time.
+    pub(super) fn new_object(&self, key: &Key, times: i64, at: &str, uid: &str) -> Result<Object, objects::Error> {
+        let regarding = &self.regarding;
+        // In the order of the kind's selectable fields.
+        let selectable: [(&str, &str); 9] = [
+            ("involvedObject.kind", regarding.kind.as_str()),
+            ("involvedObject.namespace", regarding.namespace.as_str()),
+            ("involvedObject.name", regarding.name.as_str()),
+            ("involvedObject.uid", regarding.uid.as_str()),
+            ("involvedObject.apiVersion", regarding.api_version.as_str()),
+            ("reason", self.reason.as_str()),
+            ("reportingComponent", self.component),
+            ("source", self.component),
+            ("type", self.event_type()),
+        ];
+        let mut fields: Vec<(Box<str>, Box<str>)> =
+            selectable.into_iter().map(|(path, text)| (path.into(), text.into())).collect();
+        fields.retain(|(_, text)| !text.is_empty());
+        // The canonical form has sorted keys and omits empty strings.
+        let involved = [
+            ("apiVersion", regarding.api_version.as_str()),
+            ("kind", regarding.kind.as_str()),
+            ("name", regarding.name.as_str()),
+            ("namespace", regarding.namespace.as_str()),
+            ("uid", regarding.uid.as_str()),
+        ];
+        let metadata = [("creationTimestamp", at), ("name", &*key.name), ("namespace", &*key.namespace), ("uid", uid)];
+        let source = [("component", self.component)];
+        let members = [
+            ("apiVersion", Member::Text("v1")),
+            ("count", Member::Number(times)),
+            ("firstTimestamp", Member::Text(at)),
+            ("involvedObject", Member::Map(&involved)),
+            ("kind", Member::Text("Event")),
+            ("lastTimestamp", Member::Text(at)),
+            ("message", Member::Text(cut(&self.message, MESSAGE_MAX))),
+            ("metadata", Member::Map(&metadata)),
+            ("reason", Member::Text(&self.reason)),
+            ("reportingComponent", Member::Text(self.component)),
+            ("source", Member::Map(&source)),
+            ("type", Member::Text(self.event_type())),
+        ];
+        let members = members.into_iter().filter(|(_, member)| !matches!(member, Member::Text("")));
+        let meta = IndexedMeta { uid: uid.into(), fields, ..IndexedMeta::default() };
+        Object::assemble(meta, members, |out, _, member| match member {
+            Member::Text(text) => serde_json::to_writer(out, text),
+            Member::Number(number) => serde_json::to_writer(out, &number),
+            Member::Map(pairs) => {
+                let present = pairs.iter().copied().filter(|(_, text)| !text.is_empty());
+                serde_json::Serializer::new(out).collect_map(present)
+            }
+        })
+    }
+}
+
+/// The value of a top-level field of an Event.
+enum Member<'a> {
+    Text(&'a str),
+    Number(i64),
+    Map(&'a [(&'a str, &'a str)]),
 }
 
 /// The longest head of `text` with at most `max` bytes that ends at a character.
@@ -151,6 +218,20 @@ pub(crate) mod tests {
         assert_eq!(second["metadata"], first["metadata"]);
         assert_ne!(note("a", "m").key(), note("a", "n").key());
         assert_ne!(note("a", "m").key(), note("b", "m").key());
+    }
+
+    #[test]
+    fn directly_serialized_event_equals_the_canonical_form_of_its_value() {
+        let (kind, now) = (objects::kind::by_kind("v1", "Event").unwrap(), Timestamp::UNIX_EPOCH);
+        let mut sparse = Note { warning: false, reason: String::new(), component: "", ..note("a", "") };
+        sparse.regarding.namespace.clear();
+        sparse.regarding.api_version.clear();
+        for note in [note("a", "say \"m\"\n"), note(&"ä".repeat(200), &"ö".repeat(2000)), sparse] {
+            let mut value = note.event(None, 3, now, "u");
+            objects::canonical::canonicalize(kind, &mut value).unwrap();
+            let direct = note.new_object(&note.key(), 3, &time::format(now), "u").unwrap();
+            assert_eq!(direct, Object::new(kind, &value).unwrap());
+        }
     }
 
     #[test]

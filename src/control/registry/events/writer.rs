@@ -119,6 +119,8 @@ fn next_batch(state: &State, namespace: &str, notes: &[(Note, i64)]) -> (Batch, 
     let Some(kind) = kind::by_kind("v1", "Event") else {
         return (batch, notes.len());
     };
+    let now = base::clock::now();
+    let at = objects::time::format(now);
     for (taken, (note, times)) in notes.iter().enumerate() {
         if batch.is_full() {
             return (batch, taken);
@@ -126,12 +128,17 @@ fn next_batch(state: &State, namespace: &str, notes: &[(Note, i64)]) -> (Batch, 
         let key = note.key();
         let known = state.get(&key);
         let value = known.and_then(|stored| objects::json::parse(stored.object.bytes()).ok());
-        let mut event = note.event(value.as_ref(), *times, base::clock::now(), &base::random::uid());
-        if objects::canonical::canonicalize(kind, &mut event).is_err() {
-            continue;
-        }
         // Without managed fields: no client applies these, and tracking would slow the creation of every pod.
-        if let Ok(object) = Object::new(kind, &event) {
+        let object = if let Some(value) = value {
+            let mut event = note.event(Some(&value), *times, now, "");
+            if objects::canonical::canonicalize(kind, &mut event).is_err() {
+                continue;
+            }
+            Object::new(kind, &event)
+        } else {
+            note.new_object(&key, *times, &at, &base::random::uid())
+        };
+        if let Ok(object) = object {
             batch.push(Change::Put { key, object: Arc::new(object) }, known.map(|stored| stored.revision));
         }
     }
