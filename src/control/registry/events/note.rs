@@ -12,7 +12,7 @@ const MESSAGE_MAX: usize = 1024;
 const NAME_MAX: usize = 230;
 
 /// Reference to the object that a note is about.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Regarding {
     /// API version of the object, as `apps/v1`.
     pub api_version: String,
@@ -41,7 +41,7 @@ impl Regarding {
 }
 
 /// A note about an object, from which an Event object is made.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Note {
     /// Which object.
     pub regarding: Regarding,

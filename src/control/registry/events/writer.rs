@@ -1,6 +1,6 @@
 //! Recorder and writer of notes: a bounded queue, whose notes one task writes in batches.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use base::{Backoff, Stopping, task};
@@ -65,7 +65,8 @@ async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
     let mut batch = Vec::new();
     while receiver.recv_many(&mut batch, IN_FLIGHT_MAX).await > 0 {
         let now = Instant::now();
-        let mut by_namespace: HashMap<String, HashMap<Note, i64>> = HashMap::new();
+        // Sorted, so that the keys of one transaction are adjacent in the state.
+        let mut by_namespace: HashMap<String, BTreeMap<Note, i64>> = HashMap::new();
         for note in batch.drain(..).filter(|note| spam.admit(&note.regarding.uid, note.component, note.warning, now)) {
             *by_namespace.entry(note.namespace().to_owned()).or_default().entry(note).or_default() += 1;
         }
