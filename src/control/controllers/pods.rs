@@ -1,6 +1,7 @@
 //! Pods of workloads: their state as controllers read it, their creation from a template, and their deletion.
 
-use std::collections::HashSet;
+use std::borrow::Cow;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -221,19 +222,20 @@ pub(crate) async fn create(
     context: &Context,
     component: &'static str,
     owner: &Stored,
-    pods: impl Iterator<Item = Value> + Send,
+    pods: Vec<Cow<'_, Value>>,
 ) -> Result<(), Error> {
     let kind = kind_named("v1", "Pod")?;
-    let mut pods = pods.peekable();
-    while pods.peek().is_some() {
+    let mut pods = VecDeque::from(pods);
+    while !pods.is_empty() {
         let (mut draft, state) = (Draft::new(), context.store.current());
         draft.require_exists(owner);
         let (mut names, mut refused) = (Vec::new(), None);
-        while let Some(pod) = pods.next_if(|_| names.len() < BATCH_PODS_MAX && !draft.is_full()) {
+        while names.len() < BATCH_PODS_MAX && !draft.is_full() {
+            let Some(pod) = pods.pop_front() else { break };
             if names.len() % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
-            match draft.create(&context.registry, &state, kind, pod).await {
+            match draft.create_from(&context.registry, &state, kind, pod).await {
                 Ok(key) => names.push(key.name),
                 Err(error) => {
                     refused = Some(Error::from(error));

@@ -5,6 +5,7 @@
 //! (`control_plane.rs`), and nothing is allocated for Services. Changed objects are validated. Policies and webhooks do not see
 //! changes by the control plane: one that refuses them could keep a status from ever being right.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -79,19 +80,34 @@ impl Draft {
         registry: &Registry,
         state: &State,
         kind: &Arc<Kind>,
-        mut value: Value,
+        value: Value,
+    ) -> Result<Key, Error> {
+        self.create_from(registry, state, kind, Cow::Owned(value)).await
+    }
+
+    /// As [`Draft::create`]. A borrowed value is cloned only if it has to be admitted, so not for further replicas of a pod.
+    ///
+    /// # Errors
+    /// As [`Draft::create`].
+    pub async fn create_from(
+        &mut self,
+        registry: &Registry,
+        state: &State,
+        kind: &Arc<Kind>,
+        value: Cow<'_, Value>,
     ) -> Result<Key, Error> {
         let namespace = value["metadata"]["namespace"].as_str().unwrap_or("").to_owned();
         let target = Target { kind: Arc::clone(kind), namespace, name: None, subresource: None };
         let writer = ControlPlane::new(registry, state);
         let write = Write { writer: &writer, target: &target, state, old: None, subresource: None, dry_run: false };
-        let is_equal = |last: &Replica| last.revision == state.revision() && last.requested == value;
+        let is_equal = |last: &Replica| last.revision == state.revision() && last.requested == *value;
         if let Some(mut replica) = self.replica.take().filter(is_equal) {
             let object = replica.renew(kind)?;
             let created = self.add_admitted(&write, &replica.admitted, object);
             self.replica = Some(replica);
             return created;
         }
+        let mut value = value.into_owned();
         let requested = Replica::is_possible(registry, state, kind, &value).then(|| value.clone());
         canonical::canonicalize(kind, &mut value)?;
         let manager = managers::of_creation(kind, value["metadata"]["name"].as_str().unwrap_or(""));

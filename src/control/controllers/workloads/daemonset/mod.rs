@@ -5,6 +5,7 @@ mod decide;
 mod nodes;
 mod template;
 
+use std::borrow::Cow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -156,8 +157,8 @@ impl DaemonSets {
             template::pin_to_node(&mut pod["spec"], node);
             pod
         };
-        let created: Vec<Value> = create.iter().take(BURST_REPLICAS).map(pinned).collect();
-        pods::create(&self.context, COMPONENT, stored, created.into_iter()).await?;
+        let created: Vec<Cow<'_, Value>> = create.iter().take(BURST_REPLICAS).map(pinned).map(Cow::Owned).collect();
+        pods::create(&self.context, COMPONENT, stored, created).await?;
         Ok(Applied::Changed)
     }
 

@@ -9,6 +9,7 @@ mod policies;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -120,9 +121,11 @@ impl Jobs {
         if !create.is_empty() {
             let plain = pod_from_template(stored, spec)?;
             let limited = !spec["backoffLimitPerIndex"].is_null();
-            let pods: Vec<Value> =
-                create.iter().map(|new| set_index(plain.clone(), &stored.key.name, *new, limited)).collect();
-            pods::create(&self.context, COMPONENT, stored, pods.into_iter()).await?;
+            let pods: Vec<Cow<'_, Value>> = create
+                .iter()
+                .map(|new| Cow::Owned(set_index(plain.clone(), &stored.key.name, *new, limited)))
+                .collect();
+            pods::create(&self.context, COMPONENT, stored, pods).await?;
         }
         // Unless the Job's outcome is certain, deleted pods are not counted as failed.
         let mutate: fn(&mut Value) = if is_ending { |_| {} } else { remove_finalizer };

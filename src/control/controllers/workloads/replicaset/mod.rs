@@ -5,6 +5,7 @@
 
 mod decide;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -74,7 +75,8 @@ impl ReplicaSets {
                 Scale::Keep => {}
                 Scale::Create(number) => {
                     let pod = from_template(stored, &set["spec"]["template"])?;
-                    match pods::create(&self.context, self.component, stored, std::iter::repeat_n(pod, number)).await {
+                    let replicas = vec![Cow::Borrowed(&pod); number];
+                    match pods::create(&self.context, self.component, stored, replicas).await {
                         // The new pods are in the state by now; the next sync counts them.
                         Ok(()) => return Ok(Requeue::Now),
                         Err(Error::Invalid(rejection)) => failure = Some(rejection.status.message),
