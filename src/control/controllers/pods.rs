@@ -48,7 +48,7 @@ pub(crate) struct PodInfo {
 }
 
 /// The parts of [`PodInfo`] that are not in the indexed metadata; kept with each revision of a pod.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 struct Details {
     ready_since: Option<Timestamp>,
     created: Timestamp,
@@ -58,18 +58,33 @@ struct Details {
 
 impl Details {
     fn of(stored: &Stored) -> Result<Self, Error> {
-        reads::summary(stored, |stored| {
-            let SlimPod { metadata, status } = stored.decode()?;
-            let status = status.unwrap_or_default();
-            let created = metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-            let ready =
-                status.conditions.into_iter().flatten().find(|one| one.r#type == "Ready" && one.status == "True");
-            Ok(Self {
-                ready_since: ready.map(|ready| ready.last_transition_time.map_or(created, |time| time.0)),
-                created,
-                restarts: status.container_statuses.iter().flatten().map(|one| one.restart_count).max().unwrap_or(0),
-                deletion_cost: metadata.annotations.and_then(|all| all.deletion_cost?.parse().ok()).unwrap_or(0),
-            })
+        reads::summary(stored, |stored| Self::of_unstarted(stored).map_or_else(|| Self::decode(stored), Ok))
+    }
+
+    /// Avoids decoding a pending pod without annotations, readiness and restart counts: only its creation time is needed.
+    /// Keys are sorted, so that time begins the metadata unless there are annotations.
+    fn of_unstarted(stored: &Stored) -> Option<Self> {
+        const PREFIX: &[u8] = br#"{"apiVersion":"v1","kind":"Pod","metadata":{"creationTimestamp":""#;
+        if stored.meta().field("status.phase") != "Pending" {
+            return None;
+        }
+        let (created, rest) = std::str::from_utf8(stored.object.bytes().strip_prefix(PREFIX)?).ok()?.split_once('"')?;
+        if rest.contains("Ready") || rest.contains("restartCount") {
+            return None;
+        }
+        Some(Self { ready_since: None, created: created.parse().ok()?, restarts: 0, deletion_cost: 0 })
+    }
+
+    fn decode(stored: &Stored) -> Result<Self, objects::Error> {
+        let SlimPod { metadata, status } = stored.decode()?;
+        let status = status.unwrap_or_default();
+        let created = metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+        let ready = status.conditions.into_iter().flatten().find(|one| one.r#type == "Ready" && one.status == "True");
+        Ok(Self {
+            ready_since: ready.map(|ready| ready.last_transition_time.map_or(created, |time| time.0)),
+            created,
+            restarts: status.container_statuses.iter().flatten().map(|one| one.restart_count).max().unwrap_or(0),
+            deletion_cost: metadata.annotations.and_then(|all| all.deletion_cost?.parse().ok()).unwrap_or(0),
         })
     }
 }
@@ -309,7 +324,7 @@ mod tests {
 
     use objects::{Key, Object, canonical, defaulting, kind};
     use registry::value_of;
-    use state::Change;
+    use state::{Change, Revision};
     use store::testing::DirectProposer;
 
     use super::*;
@@ -318,6 +333,24 @@ mod tests {
     use crate::workloads::daemonset::DaemonSets;
     use crate::workloads::replicaset::ReplicaSets;
     use crate::workloads::statefulset::StatefulSets;
+
+    #[test]
+    fn details_of_pending_pods_are_the_same_with_and_without_decoding() {
+        for (part, field, value, is_unstarted) in [
+            ("status", "conditions", json!([{"type": "PodScheduled", "status": "True"}]), true),
+            ("status", "conditions", json!([{"type": "Ready", "status": "True"}]), false),
+            ("status", "containerStatuses", json!([{"restartCount": 2}]), false),
+            ("metadata", "annotations", json!({"controller.kubernetes.io/pod-deletion-cost": "5"}), false),
+        ] {
+            let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "status": {"phase": "Pending"},
+                "metadata": {"name": "p", "uid": "u", "creationTimestamp": "2027-01-15T08:01:00Z"}});
+            pod[part][field] = value;
+            let object = Arc::new(Object::new(kind::by_kind("v1", "Pod").unwrap(), &pod).unwrap());
+            let stored = Stored::new(Key::new("pods", "d", "p"), object, Revision(1), Revision(1));
+            assert_eq!(Details::of_unstarted(&stored).is_some(), is_unstarted, "{pod}");
+            assert_eq!(Details::of(&stored).unwrap(), Details::decode(&stored).unwrap(), "{pod}");
+        }
+    }
 
     #[tokio::test]
     async fn pod_create_rejected_by_a_full_store_records_an_event_and_still_updates_status() {
