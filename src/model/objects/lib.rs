@@ -46,7 +46,7 @@ pub use custom::CustomKind;
 pub use error::Error;
 pub use key::{Key, Resource};
 pub use kind::Kind;
-pub use object::{IndexedMeta, Object, Owner};
+pub use object::{FieldValues, IndexedMeta, Object, Owner};
 pub use sealing::Sealer;
 pub use status::{Cause, Status};
 pub use views::json;

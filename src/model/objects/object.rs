@@ -4,22 +4,25 @@
 //! when an object is sent, so that GET and LIST copy bytes and parse nothing.
 
 mod cached_hash;
+mod field_values;
 mod list_item;
 mod parts;
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
+pub use field_values::FieldValues;
 pub use parts::Parts;
 
 use self::cached_hash::CachedHash;
 use crate::{Error, Kind};
 
 /// Initial size of the buffer in which an object is serialized: enough for most pods.
-const BUFFER_BYTES: usize = 4096;
+const BUFFER_BYTES: usize = 8192;
 /// Enough space for the member `resourceVersion`.
 const REVISION_BYTES: usize = 48;
 
@@ -33,7 +36,7 @@ pub struct IndexedMeta {
     pub labels: Vec<(Box<str>, Box<str>)>,
     /// Values of the kind's selectable fields, by dotted path; absent ones, which upstream reads as the empty string,
     /// are left out.
-    pub fields: Vec<(Box<str>, Box<str>)>,
+    pub fields: FieldValues,
     /// `metadata.ownerReferences`.
     pub owners: Vec<Owner>,
     /// `metadata.generation`; 0 for kinds without one.
@@ -64,12 +67,12 @@ pub struct Owner {
 impl IndexedMeta {
     /// The value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
-        find(&self.labels, key)
+        self.labels.iter().find(|(name, _)| &**name == key).map(|(_, value)| &**value)
     }
 
     /// The value of a selectable field by its dotted path; the empty string when the object lacks it.
     pub fn field(&self, path: &str) -> &str {
-        find(&self.fields, path).unwrap_or("")
+        self.fields.get(path).unwrap_or("")
     }
 
     /// The owner that manages the object.
@@ -86,12 +89,11 @@ impl IndexedMeta {
             .map(|map| map.iter().map(|(key, value)| (key.as_str().into(), text(value))).collect())
             .unwrap_or_default();
         labels.sort();
-        let mut fields: Vec<(Box<str>, Box<str>)> = kind
+        let fields: Vec<_> = kind
             .field_selectors
             .iter()
-            .filter_map(|path| selectable(kind, value, path).map(|text| (path.as_str().into(), text)))
+            .filter_map(|path| selectable(kind, value, path).map(|text| (path.as_str(), text)))
             .collect();
-        fields.shrink_to_fit();
         let owners = metadata["ownerReferences"]
             .as_array()
             .map(|list| {
@@ -110,7 +112,7 @@ impl IndexedMeta {
         Self {
             uid: text(&metadata["uid"]),
             labels,
-            fields,
+            fields: FieldValues::new(&fields),
             owners,
             generation: metadata["generation"].as_i64().unwrap_or(0),
             deleting: metadata["deletionTimestamp"].is_string(),
@@ -120,10 +122,6 @@ impl IndexedMeta {
                 .unwrap_or_default(),
         }
     }
-}
-
-fn find<'a>(pairs: &'a [(Box<str>, Box<str>)], key: &str) -> Option<&'a str> {
-    pairs.iter().find(|(name, _)| &**name == key).map(|(_, value)| &**value)
 }
 
 /// An object as it is stored: canonical bytes and indexed metadata. Equal objects have equal bytes.
@@ -322,7 +320,7 @@ fn malformed(error: serde_json::Error) -> Error {
 }
 
 /// The value that a field selector compares.
-fn selectable(kind: &Kind, value: &Value, path: &str) -> Option<Box<str>> {
+fn selectable<'a>(kind: &Kind, value: &'a Value, path: &str) -> Option<Cow<'a, str>> {
     if path == "source" && kind.custom.is_none() {
         // The component that reported an event, which newer events have in another field.
         let old = value["source"]["component"].as_str().filter(|component| !component.is_empty());

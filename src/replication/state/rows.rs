@@ -124,6 +124,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn selectable_fields_are_encoded_as_a_list_of_pairs() {
+        let long = "é".repeat(300);
+        let pairs = [("spec.nodeName", "n1"), ("spec.größe", long.as_str()), ("type", ""), ("", "\0"), ("reason", "r")];
+        for count in 0..=pairs.len() {
+            let listed = &pairs[..count];
+            let released = command::encode(command::FORMAT, "fields", &listed).unwrap();
+            let fields: objects::FieldValues = command::decode("fields", &released).unwrap();
+            assert_eq!(command::encode(command::FORMAT, "fields", &fields).unwrap(), released);
+            let meta = objects::IndexedMeta { fields, ..objects::IndexedMeta::default() };
+            assert!(listed.iter().all(|(path, value)| meta.field(path) == *value));
+            assert_eq!(meta.field("status.phase"), "");
+        }
+    }
+
+    #[test]
     fn row_encoding_is_compatible_with_snapshots_of_released_versions() {
         let row = Row { table: Table::History, key: vec![0, 255], value: vec![254; 300] };
         let released = command::encode(command::FORMAT, "a row", &(row.table, &row.key, &row.value)).unwrap();

@@ -1,11 +1,12 @@
 //! Changes of a stored object that parse only its status or metadata, and copy the bytes of everything else.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
-use super::{IndexedMeta, Object, malformed, selectable};
+use super::{FieldValues, IndexedMeta, Object, malformed, selectable};
 use crate::{Error, Kind, json};
 
 /// The unparsed members of a JSON object whose keys need no escapes.
@@ -94,16 +95,15 @@ impl<'a> Parts<'a> {
                 (first, _) => first == Some("status"),
             }
         };
-        let mut meta = self.meta.clone();
-        let mut old = std::mem::take(&mut meta.fields);
+        let mut fields = Vec::with_capacity(kind.field_selectors.len());
         for path in &kind.field_selectors {
-            if is_changed(path) {
-                meta.fields.extend(selectable(kind, changes, path).map(|text| (path.as_str().into(), text)));
-            } else if let Some(at) = old.iter().position(|(known, _)| **known == **path) {
-                meta.fields.push(old.swap_remove(at));
-            }
+            let value = if is_changed(path) {
+                selectable(kind, changes, path)
+            } else {
+                self.meta.fields.get(path).map(Cow::Borrowed)
+            };
+            fields.extend(value.map(|value| (path.as_str(), value)));
         }
-        meta.fields.shrink_to_fit();
-        meta
+        IndexedMeta { fields: FieldValues::new(&fields), ..self.meta.clone() }
     }
 }
