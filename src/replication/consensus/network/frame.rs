@@ -112,7 +112,11 @@ pub async fn write_all(
         let mut next = Some(first);
         while let Some(frame) = next {
             if is_wanted(&frame) {
-                buffer.extend_from_slice(&frame);
+                if buffer.is_empty() && frame.len() >= BUFFER_BYTES {
+                    buffer = frame;
+                } else {
+                    buffer.extend_from_slice(&frame);
+                }
             }
             next = if buffer.len() < BUFFER_BYTES { frames.try_recv().ok() } else { None };
         }
@@ -149,6 +153,25 @@ mod tests {
         let second = read(&mut input).await.unwrap().expect("a frame");
         assert_eq!((second.kind, second.number, second.message::<Vec<u8>>().unwrap()), (Kind::Response, 8, vec![1, 2]));
         assert!(read(&mut input).await.unwrap().is_none());
+    }
+
+    #[test]
+    fn field_after_a_large_payload_does_not_double_the_buffer() {
+        let frame = encode(Kind::Request, 1, &("x".repeat(BUFFER_BYTES), u64::MAX)).unwrap();
+        assert!(frame.capacity() < frame.len() + SMALL_FRAME_BYTES);
+    }
+
+    #[tokio::test]
+    async fn large_and_small_frames_are_written_in_order() {
+        let frames = [vec![1_u8; BUFFER_BYTES], vec![2; 10], vec![3; BUFFER_BYTES], vec![4; 10]];
+        let (sender, receiver) = mpsc::channel(frames.len());
+        for frame in &frames {
+            sender.try_send(frame.clone()).unwrap();
+        }
+        drop(sender);
+        let mut written: Vec<u8> = Vec::new();
+        assert_eq!(write_all(&mut written, receiver, |_| true).await.kind(), io::ErrorKind::BrokenPipe);
+        assert_eq!(written, frames.concat());
     }
 
     #[tokio::test]
