@@ -1,6 +1,9 @@
 //! Notes and the Event objects made of them. Pure.
 
+use std::borrow::Cow;
+
 use jiff::Timestamp;
+use objects::object::FieldValues;
 use objects::{IndexedMeta, Key, Object, time};
 use serde::Serializer;
 use serde_json::{Value, json};
@@ -134,8 +137,7 @@ impl Note {
             ("source", self.component),
             ("type", self.event_type()),
         ];
-        let mut fields: Vec<(Box<str>, Box<str>)> =
-            selectable.into_iter().map(|(path, text)| (path.into(), text.into())).collect();
+        let mut fields = Vec::from(selectable.map(|(path, text)| (path, Cow::Borrowed(text))));
         fields.retain(|(_, text)| !text.is_empty());
         // The canonical form has sorted keys and omits empty strings.
         let involved = [
@@ -162,7 +164,7 @@ impl Note {
             ("type", Member::Text(self.event_type())),
         ];
         let members = members.into_iter().filter(|(_, member)| !matches!(member, Member::Text("")));
-        let meta = IndexedMeta { uid: uid.into(), fields, ..IndexedMeta::default() };
+        let meta = IndexedMeta { uid: uid.into(), fields: FieldValues::new(&fields), ..IndexedMeta::default() };
         Object::assemble(meta, members, |out, _, member| match member {
             Member::Text(text) => serde_json::to_writer(out, text),
             Member::Number(number) => serde_json::to_writer(out, &number),

@@ -46,7 +46,8 @@ struct Span {
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl FieldValues {
-    pub(super) fn new(pairs: &[(&str, Cow<'_, str>)]) -> Self {
+    /// Packs pairs of path and value.
+    pub fn new(pairs: &[(&str, Cow<'_, str>)]) -> Self {
         let mut pieces: Vec<&str> = Vec::with_capacity(2 * pairs.len());
         let mut spans = Vec::with_capacity(pairs.len());
         for (path, value) in pairs {
