@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use objects::Owner;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use state::Stored;
@@ -33,14 +34,48 @@ pub(super) struct ReadPod {
 pub(super) struct PodReader {
     templates: Templates,
     by_fingerprint: HashMap<Vec<u8>, Arc<Template>>,
+    last: Option<Replica>,
+}
+
+/// A pending pod that has a fingerprint. Replicas that were created with it are recognized without parsing.
+#[derive(Debug)]
+struct Replica {
+    /// The end of its bytes, with the whole spec and status.
+    tail: Vec<u8>,
+    controller: Option<Owner>,
+    template: Arc<Template>,
+}
+
+impl Replica {
+    fn of(stored: &Stored, template: &Arc<Template>) -> Option<Self> {
+        let text = std::str::from_utf8(stored.object.bytes()).ok()?;
+        // Keys are sorted. A match within the metadata only makes the tail longer.
+        let start = text.find(r#","spec":{"#)?;
+        let tail = text.as_bytes()[start..].to_vec();
+        Some(Self { tail, controller: stored.meta().controller().cloned(), template: Arc::clone(template) })
+    }
+
+    /// True only for a pod with the same fingerprint.
+    fn matches(&self, stored: &Stored) -> bool {
+        let meta = stored.meta();
+        meta.controller() == self.controller.as_ref()
+            && meta.labels == self.template.labels
+            && *stored.key.namespace == *self.template.namespace
+            && stored.object.bytes().ends_with(&self.tail)
+    }
 }
 
 impl PodReader {
     /// `None` if the pod cannot be decoded.
     pub fn read(&mut self, stored: &Stored) -> Option<ReadPod> {
-        let fingerprint = fingerprint(stored);
-        if let Some(template) = fingerprint.as_ref().and_then(|bytes| self.by_fingerprint.get(bytes)) {
+        let repeated = self.last.as_ref().filter(|last| last.matches(stored)).map(|last| &last.template);
+        let fingerprint = if repeated.is_some() { None } else { fingerprint(stored) };
+        let known = repeated.or_else(|| self.by_fingerprint.get(fingerprint.as_ref()?)).cloned();
+        if let Some(template) = known {
             let meta = stored.meta();
+            if fingerprint.is_some() && meta.field("spec.nodeName").is_empty() {
+                self.last = Replica::of(stored, &template);
+            }
             let deadline = meta.deleting.then(|| decode::<DeadlineView>(stored)?.metadata.deletion_timestamp).flatten();
             let info = PodInfo {
                 name: stored.key.name.to_string(),
@@ -52,7 +87,7 @@ impl PodReader {
                 deadline_seconds: deadline.map(|time| time.0.as_second()),
                 is_pinned: false,
                 claims: Vec::new(),
-                template: Arc::clone(template),
+                template,
             };
             return Some(ReadPod { info, is_gated: false, shown: None });
         }
@@ -189,6 +224,25 @@ mod tests {
     fn replicas_share_a_fingerprint() {
         let [first, second] = ["a", "b"].map(|name| fingerprint(&replica(name, |_| {})).unwrap());
         assert_eq!(first, second);
+    }
+
+    #[test]
+    fn replica_matches_only_pods_with_its_fingerprint() {
+        let changes: [fn(&mut Value); 7] = [
+            |pod| pod["metadata"]["uid"] = json!("other"),
+            |pod| pod["metadata"]["namespace"] = json!("other"),
+            |pod| pod["metadata"]["labels"]["app"] = json!("b"),
+            |pod| pod["metadata"]["ownerReferences"][0]["uid"] = json!("t"),
+            |pod| pod["metadata"]["ownerReferences"][0]["name"] = json!("t"),
+            |pod| pod["spec"]["affinity"] = json!({}),
+            |pod| pod["status"]["conditions"][0]["status"] = json!("False"),
+        ];
+        let first = replica("a", |_| {});
+        let known = Replica::of(&first, &PodReader::default().read(&first).unwrap().info.template).unwrap();
+        for (number, change) in changes.into_iter().enumerate() {
+            let pod = replica("a", change);
+            assert_eq!(known.matches(&pod), fingerprint(&pod) == fingerprint(&first), "{number}");
+        }
     }
 
     #[test]
