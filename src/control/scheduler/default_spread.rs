@@ -12,8 +12,8 @@ use crate::selectors::{HOST, LabelPairs, ZONE};
 
 pub(crate) const SERVICES: &str = "services";
 pub(crate) const REPLICATION_CONTROLLERS: &str = "replicationcontrollers";
-const REPLICA_SETS: &str = "replicasets.apps";
-const STATEFUL_SETS: &str = "statefulsets.apps";
+pub(crate) const REPLICA_SETS: &str = "replicasets.apps";
+pub(crate) const STATEFUL_SETS: &str = "statefulsets.apps";
 /// The resources whose selectors count.
 pub(crate) const RESOURCES: [&str; 4] = [SERVICES, REPLICATION_CONTROLLERS, REPLICA_SETS, STATEFUL_SETS];
 

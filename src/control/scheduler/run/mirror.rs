@@ -9,12 +9,12 @@ use objects::selector::Labels;
 use objects::{Key, Resource, pod_phase};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use state::{Revision, State, Stored};
+use state::{EventKind, Revision, State, Stored};
 
 use super::pod_reader::{PodReader, ReadPod};
 use super::queue::{Changes, Queue, Waiting};
 use super::storage::{self, decode};
-use crate::default_spread::{self, REPLICATION_CONTROLLERS, SERVICES};
+use crate::default_spread::{self, REPLICA_SETS, REPLICATION_CONTROLLERS, SERVICES, STATEFUL_SETS};
 use crate::{NAME, NodeInfo, PodInfo, Snapshot, preemption};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
@@ -80,6 +80,9 @@ impl Mirror {
         let mut keys = Vec::new();
         for resource in &self.resources {
             let Some(events) = state.events_after(resource, from) else { return false };
+            // The selectors of these kinds are immutable, and their status changes often.
+            let ignores_updates = matches!(resource.as_str(), REPLICA_SETS | STATEFUL_SETS);
+            let events = events.filter(|event| !ignores_updates || event.kind != EventKind::Updated);
             keys.extend(events.map(|event| event.key()));
         }
         keys.sort_unstable();
@@ -166,14 +169,8 @@ impl Mirror {
                 let labels = stored.map(|namespace| &namespace.meta().labels);
                 self.changes.cluster |= self.snapshot.set_namespace(&key.name, labels);
             }
-            SERVICES | REPLICATION_CONTROLLERS => {
-                self.snapshot.set_selector(key, stored.and_then(|stored| selector_of(stored)));
-            }
             resource if default_spread::RESOURCES.contains(&resource) => {
-                // The selectors of the other kinds are immutable, and their status changes often.
-                if stored.is_none_or(|stored| Some(stored.created) > self.revision) {
-                    self.snapshot.set_selector(key, stored.and_then(|stored| selector_of(stored)));
-                }
+                self.snapshot.set_selector(key, stored.and_then(|stored| selector_of(stored)));
             }
             _ => {
                 storage::sync(&mut self.snapshot.storage, key, stored.map(Arc::as_ref), state);
