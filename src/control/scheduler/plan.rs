@@ -148,7 +148,7 @@ impl Planner {
         plan
     }
 
-    /// How often a node has been filtered and scored so far.
+    /// How often a node has been filtered and scored so far. A new ranking counts all nodes, even if it is a copy.
     pub fn evaluations(&self) -> usize {
         self.evaluations
     }
@@ -250,20 +250,22 @@ impl Planner {
 
     fn select_ranked(&mut self, pod: &PodInfo, snapshot: &Snapshot) -> Result<usize, Failure> {
         let scorer = Scorer::new(pod, snapshot, &self.positions);
-        let mut rank_all = || {
-            let ranking = Ranking::new(pod, snapshot, &scorer, &mut self.topologies);
-            Cached { ranking, failure: None, used: 0 }
-        };
-        let mut changes = None;
-        let entry = self.cache.entry(Arc::clone(&pod.template.id)).and_modify(|cached| {
-            changes = cached.ranking.update(pod, snapshot, &scorer);
-            match changes {
-                Some(0) => {}
-                Some(_) => cached.failure = None,
-                None => *cached = rank_all(),
+        let id = &pod.template.id;
+        let mut known = self.cache.get_mut(id);
+        let changes = known.as_mut().and_then(|cached| cached.ranking.update(pod, snapshot, &scorer));
+        let cached = match known {
+            Some(cached) if changes.is_some() => cached,
+            _ => {
+                // A ranking whose update has failed must not be copied.
+                self.cache.remove(id);
+                let others: Vec<&Ranking> = self.cache.values().map(|cached| &cached.ranking).collect();
+                let ranking = Ranking::new(pod, snapshot, &scorer, &mut self.topologies, &others);
+                self.cache.entry(Arc::clone(id)).or_insert(Cached { ranking, failure: None, used: 0 })
             }
-        });
-        let cached = entry.or_insert_with(rank_all);
+        };
+        if changes != Some(0) {
+            cached.failure = None;
+        }
         self.evaluations += changes.unwrap_or(snapshot.nodes.len());
         self.lookups += 1;
         cached.used = self.lookups;

@@ -1,9 +1,9 @@
 //! What the scheduler keeps of a pod. Pods that are equal for scheduling share one [`Template`].
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Affinity, Container, Pod, PodSpec, Toleration};
+use k8s_openapi::api::core::v1::{Affinity, Container, NodeAffinity, Pod, PodSpec, Toleration};
 use objects::Key;
 use placement::claims::UsedClaim;
 use placement::{Amounts, HostPort, claims};
@@ -96,6 +96,21 @@ pub(crate) struct Template {
 }
 
 impl Template {
+    /// Whether both are equal, apart from their images, in all that [`passes`](crate::filters::passes) and
+    /// [`Scorer::score`](crate::scores::Scorer::score) read.
+    pub fn has_same_node_demands(&self, other: &Self) -> bool {
+        self.weight == other.weight
+            && self.requests == other.requests
+            && self.host_ports == other.host_ports
+            && self.tolerations == other.tolerations
+            && self.node_selection() == other.node_selection()
+    }
+
+    fn node_selection(&self) -> (Option<&BTreeMap<String, String>>, Option<&NodeAffinity>) {
+        let Some(spec) = &self.node_rules else { return (None, None) };
+        (spec.node_selector.as_ref(), spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref()))
+    }
+
     /// The one node that the required node affinity names, as that of a DaemonSet's pod does.
     pub fn only_node(&self) -> Option<&str> {
         let affinity = self.node_rules.as_ref()?.affinity.as_ref()?.node_affinity.as_ref()?;

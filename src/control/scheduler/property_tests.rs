@@ -347,3 +347,31 @@ fn incremental_plans_equal_plans_from_scratch() {
     }
     assert!(bound > 1000 && unschedulable > 200, "{bound} bound, {unschedulable} unschedulable");
 }
+
+#[test]
+fn copied_rankings_choose_the_same_nodes_as_new_rankings() {
+    for seed in 0..30 {
+        let mut random = Random(seed);
+        let (mut snapshot, mut planner) = (Snapshot::default(), Planner::default());
+        for number in 0..16 {
+            snapshot.set_node(random.node(&format!("n{number}")));
+        }
+        snapshot.set_selector(&Key::new("services", "d", "s"), Some(Labels::parse("app=x").unwrap()));
+        let (first, mut bound) = (random.pod(), Vec::new());
+        for step in 0..50 {
+            // Many templates with equal requests.
+            let mut pod = random.pod();
+            pod["metadata"]["uid"] = json!(step.to_string());
+            pod["spec"]["containers"][0]["resources"] = first["spec"]["containers"][0]["resources"].clone();
+            let pending = [Arc::new(Templates::default().read(&serde_json::from_value(pod).unwrap()))];
+            let expected = Planner::default().plan(&mut snapshot.clone(), &pending, &[]).bindings.pop();
+            let found = planner.plan(&mut snapshot, &pending, &[]).bindings.pop();
+            bound.extend(found.clone());
+            assert_eq!(found.map(|one| one.node), expected.map(|one| one.node), "seed {seed}, step {step}");
+            if !bound.is_empty() && random.one_in(4) {
+                let removed: crate::plan::Binding = bound.swap_remove(random.below(bound.len()));
+                snapshot.remove_pod(&removed.node, &removed.pod);
+            }
+        }
+    }
+}

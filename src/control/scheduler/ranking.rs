@@ -4,8 +4,8 @@
 //! into cells: the nodes of a cell always have equal counts and equal relative scores, so only its best node can win. A
 //! change of a pod moves only its own node, and a decision compares one node per cell.
 //!
-//! The first pod of a template filters and scores every node. A change of a node discards all rankings, and a pod with
-//! claims always looks at every node.
+//! The first pod of a template filters and scores every node, unless it can copy the cells of a template that asks the same
+//! of a node. A change of a node discards all rankings, and a pod with claims always looks at every node.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -35,6 +35,15 @@ struct Cell {
     entries: BinaryHeap<Entry>,
 }
 
+impl Cell {
+    /// A copy with spare capacity, so that its next entry does not double its memory.
+    fn copy(&self) -> Self {
+        let mut entries = BinaryHeap::with_capacity(self.entries.len() + self.entries.len() / 8);
+        entries.clone_from(&self.entries);
+        Self { id: self.id, entries }
+    }
+}
+
 /// Valid for one epoch of a snapshot.
 #[derive(Debug)]
 pub(crate) struct Ranking {
@@ -59,8 +68,14 @@ pub(crate) struct Ranking {
 }
 
 impl Ranking {
-    /// Filters and scores all nodes.
-    pub fn new(pod: &PodInfo, snapshot: &Snapshot, scorer: &Scorer<'_>, topologies: &mut Topologies) -> Self {
+    /// Ranks all nodes. `others` are rankings of the same epoch, whose work it may reuse.
+    pub fn new(
+        pod: &PodInfo,
+        snapshot: &Snapshot,
+        scorer: &Scorer<'_>,
+        topologies: &mut Topologies,
+        others: &[&Self],
+    ) -> Self {
         let mut ranking = Self {
             counts: Counts::of(pod, snapshot, topologies),
             cells: BTreeMap::new(),
@@ -73,6 +88,27 @@ impl Ranking {
             applied: 0,
             key: Vec::new(),
         };
+        let similar = others.iter().filter(|other| {
+            let template = other.counts.template();
+            pod.template.has_same_node_demands(template)
+                && ranking.counts.has_same_partitions(&other.counts)
+                && scorer.has_same_image_scores(template)
+        });
+        if let Some(other) = similar.max_by_key(|other| other.position)
+            && let Some(outdated) = other.outdated_for(&ranking.counts, snapshot)
+        {
+            for (key, cell) in &other.cells {
+                ranking.cells.insert(key.clone(), cell.copy());
+            }
+            ranking.sizes.clone_from(&other.sizes);
+            ranking.cell_ids.clone_from(&other.cell_ids);
+            ranking.versions.clone_from(&other.versions);
+            ranking.applied = other.applied + outdated.len();
+            for node in outdated {
+                ranking.refresh(node, pod, snapshot, scorer);
+            }
+            return ranking;
+        }
         for (index, node) in snapshot.nodes.iter().enumerate() {
             if passes(pod, node) {
                 ranking.insert(scorer.score(index));
@@ -99,13 +135,7 @@ impl Ranking {
             if !self.counts.apply(change, &snapshot.namespaces) {
                 return None;
             }
-            self.versions[change.node] += 1;
-            if let Some(id) = self.cell_ids[change.node].take() {
-                self.sizes[id as usize] -= 1;
-            }
-            if passes(pod, &snapshot.nodes[change.node]) {
-                self.insert(scorer.score(change.node));
-            }
+            self.refresh(change.node, pod, snapshot, scorer);
         }
         self.position = snapshot.log_position();
         Some(number)
@@ -125,6 +155,29 @@ impl Ranking {
             Some(Candidate { node, represents, rank: entry.rank, node_affinity: key[0], taints: key[1] })
         });
         scores::best(&scores::normalize(candidates, &self.counts))
+    }
+
+    /// The nodes that a copy with other `counts` has to rank again: those whose pods have changed, and those with a count in
+    /// either signature. `None` if they are unknown or too many.
+    fn outdated_for(&self, counts: &Counts, snapshot: &Snapshot) -> Option<Vec<usize>> {
+        let mut outdated: Vec<usize> = snapshot.changes_since(self.position)?.map(|change| change.node).collect();
+        self.counts.append_counted_nodes(&mut outdated);
+        counts.append_counted_nodes(&mut outdated);
+        outdated.sort_unstable();
+        outdated.dedup();
+        let (number, nodes) = (outdated.len(), snapshot.nodes.len());
+        (number <= nodes / 4 + CHANGES_MIN && self.applied + number <= nodes + CHANGES_MIN).then_some(outdated)
+    }
+
+    /// Filters and scores a node again.
+    fn refresh(&mut self, node: usize, pod: &PodInfo, snapshot: &Snapshot, scorer: &Scorer<'_>) {
+        self.versions[node] += 1;
+        if let Some(id) = self.cell_ids[node].take() {
+            self.sizes[id as usize] -= 1;
+        }
+        if passes(pod, &snapshot.nodes[node]) {
+            self.insert(scorer.score(node));
+        }
     }
 
     fn insert(&mut self, candidate: Candidate) {

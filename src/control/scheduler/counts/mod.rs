@@ -39,8 +39,8 @@ struct Counter {
     topology: Arc<Topology>,
     by_domain: Vec<i64>,
     total: i64,
-    /// Whether it has ever counted a pod.
-    has_counted: bool,
+    /// The nodes that are alone in their domain, and on which it has ever counted a pod. A node may be repeated.
+    counted_nodes: Vec<u32>,
     /// The [`Rule::weight`] of the template's own pods. For a filter it is 1 if the rule selects them, and otherwise 0.
     own_weight: i64,
     /// For each node, whether its pods count; `None` if those of all nodes do.
@@ -82,7 +82,7 @@ impl Counts {
                 skew: matches!(rule, Rule::Spread(_)).then(|| Skew::new(&topology, included.as_deref())),
                 by_domain: vec![0; topology.size()],
                 total: 0,
-                has_counted: false,
+                counted_nodes: Vec::new(),
                 own_weight: rule.weight(own, own, &snapshot.namespaces),
                 included,
                 topology,
@@ -106,6 +106,10 @@ impl Counts {
             }
         }
         Self { template: Arc::clone(&pod.template), counters, partitions }
+    }
+
+    pub fn template(&self) -> &Template {
+        &self.template
     }
 
     /// Whether there are no rules.
@@ -232,13 +236,25 @@ impl Counts {
             });
         }
         for (index, counter) in self.counters.iter().enumerate() {
-            if counter.has_counted
+            if !counter.counted_nodes.is_empty()
                 && let Some(domain) = counter.topology.domain_of(node)
                 && counter.by_domain[domain] != 0
                 && !counter.topology.is_shared(domain)
             {
                 signature.extend([index as i64, counter.by_domain[domain]]);
             }
+        }
+    }
+
+    /// Whether both give every node the same signature, apart from its counts.
+    pub fn has_same_partitions(&self, other: &Self) -> bool {
+        self.partitions.iter().map(Arc::as_ptr).eq(other.partitions.iter().map(Arc::as_ptr))
+    }
+
+    /// Appends a superset of the nodes whose signatures have a count.
+    pub fn append_counted_nodes(&self, nodes: &mut Vec<usize>) {
+        for counter in &self.counters {
+            nodes.extend(counter.counted_nodes.iter().map(|node| *node as usize));
         }
     }
 
@@ -277,9 +293,11 @@ impl Counter {
         if let Some(skew) = &mut self.skew {
             skew.shift(*count, *count + delta);
         }
+        if *count == 0 && !self.topology.is_shared(domain) {
+            self.counted_nodes.push(node as u32);
+        }
         *count += delta;
         self.total += delta;
-        self.has_counted = true;
     }
 }
 

@@ -11,6 +11,7 @@ const SIZE_MIN: i64 = 23 << 20;
 const SIZE_MAX: i64 = 1000 << 20;
 
 /// The images of a pod.
+#[derive(PartialEq)]
 pub(super) struct Images<'a> {
     /// Those that some node has, with the share of such nodes.
     present: Vec<(&'a str, f64)>,

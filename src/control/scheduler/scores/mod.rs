@@ -15,7 +15,7 @@ use std::cmp::Reverse;
 use image_locality::Images;
 
 use crate::counts::Counts;
-use crate::pod::PodInfo;
+use crate::pod::{PodInfo, Template};
 use crate::snapshot::Snapshot;
 use crate::storage::ClaimBinding;
 
@@ -86,6 +86,11 @@ impl<'a> Scorer<'a> {
             node_affinity: node_affinity::raw(template, node),
             taints: taint_toleration::raw(self.pod, node),
         }
+    }
+
+    /// Whether the images of another template give every node the same score.
+    pub fn has_same_image_scores(&self, other: &Template) -> bool {
+        self.pod.template.images == other.images || self.images == Images::of(other, self.snapshot)
     }
 
     /// For a pod whose claims would get these volumes on the node.
