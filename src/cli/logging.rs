@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use base::telemetry::{self, Format};
 use clap::Args;
 use configuration::LogFile;
+use objects::CompactSort;
 use serde_json::json;
 use tracing::Level;
 
@@ -158,7 +159,7 @@ fn filter(level: &str) -> Option<String> {
 /// The levels that the named modules imply for the targets of [`ALIASES`]. The most specific name decides.
 fn aliased<'a>(named: &[(&str, &'a str)]) -> BTreeMap<String, &'a str> {
     let mut named = named.to_vec();
-    named.sort_by_key(|(module, _)| module.len());
+    named.compact_sort_by_key(|(module, _)| module.len());
     let mut levels = BTreeMap::new();
     for (module, level) in named {
         for &(alias, target) in ALIASES {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::{Address, Call, Client};
 use http::Method;
 use master::health::Facts;
+use objects::CompactSort;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -152,7 +153,7 @@ pub fn in_views(views: &[status::View]) -> Option<Address> {
 /// The servers for a new kubeconfig: the API address, then the masters that answer, then the others.
 pub fn servers(views: &[status::View]) -> Vec<Address> {
     let mut masters: Vec<_> = views.iter().collect();
-    masters.sort_by_key(|(.., view)| view.is_err());
+    masters.compact_sort_by_key(|(.., view)| view.is_err());
     in_views(views).into_iter().chain(masters.into_iter().map(|(_, address, _)| address.clone())).collect()
 }
 

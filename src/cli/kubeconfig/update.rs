@@ -8,6 +8,7 @@ use std::time::Duration;
 use client::kubeconfig::Server;
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use identity::{ReloadableCert, files, tls};
+use objects::CompactSort;
 use serde_json::Value;
 
 use crate::admin::{api_address, status};
@@ -48,7 +49,7 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
     let members: Vec<Address> = masters.into_iter().map(|(_, address, _)| address).collect();
     let mut entries: Vec<&Server> = file.servers.iter().collect();
     // Of several entries with one address, that of the current context keeps it.
-    entries.sort_by_key(|server| server.name != file.current);
+    entries.compact_sort_by_key(|server| server.name != file.current);
     let changes = plan(&entries, &members, &running, &gone);
     if changes.is_empty() {
         println!("{} is unchanged: all of its servers are current masters or proxies to them.", path.display());

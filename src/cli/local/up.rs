@@ -9,7 +9,7 @@ use client::{Address, Call, Client, Endpoints};
 use configuration::{NodeFile, RuntimeChoice};
 use identity::{Authority, JoinRole, JoinToken, ReloadableCert, tls};
 use master::config::{JoinFile, MasterFile, PortFile, TimersFile};
-use objects::conditions;
+use objects::{CompactSort, conditions};
 use serde_json::Value;
 
 use crate::admin::{status, token};
@@ -111,7 +111,7 @@ fn without_removed(dir: &Path, mut layout: Layout, progress: &mut Progress) -> L
             folder(master).display()
         ));
     }
-    masters.sort_by_key(|master| !folder(master).join("master.json").exists());
+    masters.compact_sort_by_key(|master| !folder(master).join("master.json").exists());
     layout.masters = masters;
     layout
 }

@@ -3,6 +3,7 @@
 use configuration::NodeFile;
 use master::backups::Retention;
 use master::config::MasterFile;
+use objects::CompactSort;
 use objects::allocation::Network;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -70,7 +71,7 @@ fn table<File: JsonSchema>(defaults: &Value) -> String {
 fn rows(prefix: &str, section: &Value, defaults: &Value) -> String {
     let is_required = |key: &str| list(&section["required"]).iter().any(|required| required == key);
     let mut keys: Vec<(&String, &Value)> = section["properties"].as_object().into_iter().flatten().collect();
-    keys.sort_by_key(|(key, _)| (!is_required(key), *key));
+    keys.compact_sort_by_key(|(key, _)| (!is_required(key), *key));
     let mut text = String::new();
     for (key, schema) in keys {
         let path = format!("{prefix}{key}");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use objects::CompactSort;
 use store::Liveness;
 
 use crate::access::{
@@ -149,7 +150,7 @@ pub(crate) fn starting(start: Start, dependencies: &Dependencies) -> Vec<Arc<dyn
 /// Constructs the controllers that run in plans, and no others, in the order in which they are stepped.
 pub(crate) fn for_plans(dependencies: &Dependencies) -> Vec<Arc<dyn Controller>> {
     let mut entries: Vec<&Entry> = CATALOG.iter().filter(|entry| entry.plan_position.is_some()).collect();
-    entries.sort_by_key(|entry| entry.plan_position);
+    entries.compact_sort_by_key(|entry| entry.plan_position);
     entries.into_iter().map(|entry| (entry.construct)(dependencies)).collect()
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use objects::allocation::{
     AddressRange, DEFAULT_RANGE, Family, Holder, Plan, PodRanges, Pool, RANGES, ServiceResource, held, plan,
 };
-use objects::{Key, Status};
+use objects::{CompactSort, Key, Status};
 use serde_json::Value;
 use state::{Change, Precondition, Refusal, State};
 use store::Store;
@@ -137,7 +137,7 @@ impl SideChanges {
         if living.is_empty() {
             return pod_ranges::network(state).map_or_else(|| default.to_vec(), |network| network.service_ranges());
         }
-        living.sort_by_key(|one| &*one.key.name != DEFAULT_RANGE);
+        living.compact_sort_by_key(|one| &*one.key.name != DEFAULT_RANGE);
         let mut ranges: Vec<AddressRange> = Vec::new();
         let mut families: Option<Vec<Family>> = None;
         for one in living {

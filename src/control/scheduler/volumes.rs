@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use objects::CompactSort;
 use objects::quantity::Quantity;
 use placement::claims;
 use placement::claims::{Class, Classes, Copied, MoveState, UsedClaim};
@@ -109,7 +110,7 @@ impl<'a> Demand<'a> {
                     };
                     let mut suitable: Vec<_> =
                         existing.filter(|volume| claims::best(claim, [*volume], is_free).is_some()).collect();
-                    suitable.sort_by_cached_key(|volume| {
+                    suitable.compact_sort_by_key(|volume| {
                         (!claims::is_reserved_for(volume, claim), claims::capacity_bytes(volume))
                     });
                     let kept = reserved().find(|volume| {
@@ -120,7 +121,7 @@ impl<'a> Demand<'a> {
             });
         }
         // Smaller claims choose their volumes first, as upstream's do.
-        needs.sort_by_key(|need| match need {
+        needs.compact_sort_by_key(|need| match need {
             Need::Unbound { claim, .. } => claims::requested_bytes(claim),
             _ => 0,
         });

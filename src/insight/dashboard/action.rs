@@ -6,7 +6,7 @@ use explain::diff::LAST_APPLIED;
 use explain::summaries::{self, Node, Workload};
 use explain::{Inspector, ObjectRef};
 use maud::{Markup, html};
-use objects::Key;
+use objects::{CompactSort, Key};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use state::Stored;
@@ -147,7 +147,7 @@ pub fn rollback_patch(uid: &str, annotations: &Value, revisions: &[Value]) -> Op
         one["metadata"]["ownerReferences"].as_array().is_some_and(|owners| owners.iter().any(|it| it["uid"] == uid))
     };
     let mut own: Vec<&Value> = revisions.iter().filter(is_own).filter(|one| number(one).is_some()).collect();
-    own.sort_by_key(|one| number(one));
+    own.compact_sort_by_key(|one| number(one));
     let previous = own.into_iter().nth_back(1)?;
     if previous["data"].is_object() {
         return Some(previous["data"].clone());

@@ -5,6 +5,7 @@ use explain::summaries::{self, PodHealth, Workload};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use maud::{Markup, html};
+use objects::CompactSort;
 use state::Stored;
 
 use crate::route::{Route, Tab};
@@ -127,7 +128,7 @@ fn children<'a>(view: &Inspector<'a>, stored: &'a Stored, depth: usize) -> Marku
 
 /// Objects as the items of a list, those in trouble first.
 pub(crate) fn items<'a>(view: &Inspector<'a>, mut all: Vec<&'a Stored>, depth: usize) -> Markup {
-    all.sort_by_cached_key(|one| status(one).map(|(tone, _)| tone));
+    all.compact_sort_by_key(|one| status(one).map(|(tone, _)| tone));
     let more = all.get(CHILDREN_MAX).map(|next| {
         // The pods of a node have no owner in common.
         if all.iter().any(|one| one.meta().controller().map(|it| &it.uid) != next.meta().controller().map(|it| &it.uid))

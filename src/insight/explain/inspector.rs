@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use network_model::policies::Policy;
 use objects::columns::human_duration;
 use objects::selector::Labels;
-use objects::{Key, Kind, Owner, Resource, kind};
+use objects::{CompactSort, Key, Kind, Owner, Resource, kind};
 use placement::verdict::Verdicts;
 use state::{State, Stored, Term};
 
@@ -224,7 +224,7 @@ impl<'a> Inspector<'a> {
         let namespace = if key.namespace.is_empty() { "default" } else { &key.namespace };
         let stored = self.state.find(&"events".into(), namespace, Term::Field("involvedObject.name", &key.name));
         let mut stored = self.visible(stored);
-        stored.sort_by_key(|event| std::cmp::Reverse(event.revision));
+        stored.compact_sort_by_key(|event| std::cmp::Reverse(event.revision));
         let is_about = |event: &Event| {
             let about = &event.involved_object;
             // Events of nodes may have the node's name in place of its uid.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use objects::{Key, Status, conditions, pod_phase};
+use objects::{CompactSort, Key, Status, conditions, pod_phase};
 use placement::claims;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -296,7 +296,7 @@ impl Restoration {
             // Owner references can form a cycle.
             std::iter::successors(Some(uid), owner).take(ORDER.len()).count()
         };
-        self.steps.sort_by_cached_key(|step| match rank(&step.object.kind) {
+        self.steps.compact_sort_by_key(|step| match rank(&step.object.kind) {
             early if early < rank("") => (0, early),
             last if last == Some(ORDER.len()) => (usize::MAX, last),
             late => (depth(&step.uid), late),

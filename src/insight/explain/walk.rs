@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use objects::{Key, Status};
+use objects::{CompactSort, Key, Status};
 use state::{Stored, Term};
 
 use crate::causes::{self, Diagnosis};
@@ -205,12 +205,13 @@ impl<'v, 'a> Walk<'v, 'a> {
     fn report(self, least: Severity) -> Report {
         let Self { view, mut findings, .. } = self;
         findings.retain(|(finding, _)| finding.severity <= least);
-        findings
-            .sort_by_key(|(finding, affected)| (finding.severity, finding.cause, std::cmp::Reverse(affected.len())));
+        findings.compact_sort_by_key(|(finding, affected)| {
+            (finding.severity, finding.cause, std::cmp::Reverse(affected.len()))
+        });
         let omitted = findings.len().saturating_sub(FINDINGS_MAX);
         let finish = |(finding, affected): (Finding, BTreeSet<&Key>)| {
             let mut keys: Vec<&Key> = affected.into_iter().collect();
-            keys.sort_by_key(|key| key.resource.as_str() == "pods");
+            keys.compact_sort_by_key(|key| key.resource.as_str() == "pods");
             Finding {
                 summary: clean(&finding.summary),
                 evidence: finding.evidence.iter().map(|fact| clean(fact)).collect(),

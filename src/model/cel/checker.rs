@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use objects::re2;
+use objects::{CompactSort, re2};
 
 use crate::ast::{Comprehension, ComprehensionKind, Expr, ExprKind};
 use crate::checked::{Checked, Reference};
@@ -58,7 +58,7 @@ pub(crate) fn check(
     };
     checker.check(tree);
     if !checker.issues.is_empty() {
-        checker.issues.sort_by_key(|issue| (issue.line, issue.column));
+        checker.issues.compact_sort_by_key(|issue| (issue.line, issue.column));
         return Err(Error::Compile(checker.issues));
     }
     let mut checked = checker.checked;

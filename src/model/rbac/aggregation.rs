@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 
+use objects::CompactSort;
 use objects::selector::Labels;
 use serde_json::Value;
 
@@ -23,7 +24,7 @@ pub fn aggregate<'a>(role: &Value, all: impl IntoIterator<Item = &'a Value>) -> 
         return Ok(None);
     }
     let mut others: Vec<&Value> = all.into_iter().filter(|other| name(other) != name(role)).collect();
-    others.sort_by(|one, other| name(one).cmp(name(other)));
+    others.compact_sort_by(|one, other| name(one).cmp(name(other)));
     let mut rules: Vec<Rule> = Vec::new();
     let mut seen = HashSet::new();
     for selector in role["aggregationRule"]["clusterRoleSelectors"].as_array().into_iter().flatten() {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base::Stopping;
 use base::metrics::{Exposition, Labels};
+use objects::CompactSort;
 use state::State;
 use store::Store;
 use tracing::warn;
@@ -62,7 +63,7 @@ fn is_due(percent: u64, warned: &mut u64) -> bool {
 /// The largest resources, as `configmaps 1900 MiB, secrets 12 MiB`.
 fn largest(state: &State) -> String {
     let mut sizes: Vec<_> = state.bytes_by_resource().collect();
-    sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    sizes.compact_sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     let named = sizes.iter().take(NAMED_MAX).map(|(resource, bytes)| format!("{resource} {} MiB", bytes >> 20));
     named.collect::<Vec<_>>().join(", ")
 }

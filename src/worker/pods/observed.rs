@@ -1,5 +1,6 @@
 //! The observed state of a pod: its sandboxes and containers in the container runtime.
 
+use objects::CompactSort;
 use runtime::{Container, Listing, PodRef, Sandbox};
 use std::collections::BTreeMap;
 
@@ -39,8 +40,8 @@ impl ObservedPod {
             // Most pods have one of each, and a vector starts with space for four.
             observed.sandboxes.shrink_to_fit();
             observed.containers.shrink_to_fit();
-            observed.sandboxes.sort_by(|one, other| (other.attempt, &other.id).cmp(&(one.attempt, &one.id)));
-            observed.containers.sort_by(|one, other| {
+            observed.sandboxes.compact_sort_by(|one, other| (other.attempt, &other.id).cmp(&(one.attempt, &one.id)));
+            observed.containers.compact_sort_by(|one, other| {
                 (&one.name, other.attempt, other.created, &other.id).cmp(&(
                     &other.name,
                     one.attempt,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dashboard::raft::{Election, Group, Member, Report, Warning};
+use objects::CompactSort;
 
 use super::finding::{Finding, Severity};
 use super::findings;
@@ -34,7 +35,7 @@ pub fn of(seen: &Observation) -> Group {
         one.severity == Severity::Critical || one.code == "master-unreachable" && down(seen).any(is_about)
     };
     let mut members: Vec<Member> = seen.masters.iter().map(member).collect();
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members.compact_sort_by(|one, other| one.name.cmp(&other.name));
     Group {
         now: seen.now,
         leader: seen.leader().map(|leader| leader.name.clone()),

@@ -9,6 +9,7 @@ mod table;
 use std::time::Duration;
 
 use client::{Address, Call, Client};
+use objects::CompactSort;
 use serde_json::{Value, json};
 
 use crate::admin::{leader, quorum, status};
@@ -156,7 +157,7 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
             lag: newest.zip(applied).map_or(0, |(newest, applied)| newest.saturating_sub(applied)),
         });
     }
-    masters.sort_by(|one, other| one.name.cmp(&other.name));
+    masters.compact_sort_by(|one, other| one.name.cmp(&other.name));
     // With long timers a leader reports a quorum for many seconds after losing it.
     let quorum = best["quorum"] == true && status::missing_quorum(views.clone()).is_none();
     // Without one nodes cannot be listed, and only the masters matter.

@@ -1,5 +1,6 @@
 //! The plan of an upgrade: which master or node is next, and what is in the way. Pure.
 
+use objects::CompactSort;
 use serde::Serialize;
 
 /// Most entries that a master may lack before another one is restarted: what a busy leader writes within about one
@@ -88,7 +89,7 @@ impl Cluster {
     /// leadership changes once.
     pub fn masters_left(&self, release: &Release) -> Vec<&Master> {
         let mut left: Vec<&Master> = self.masters.iter().filter(|master| master.release != *release).collect();
-        left.sort_by_key(|master| master.role == "leader");
+        left.compact_sort_by_key(|master| master.role == "leader");
         left
     }
 

@@ -11,7 +11,7 @@ mod violation;
 
 use std::collections::BTreeMap;
 
-use objects::{Cause, Kind, Status};
+use objects::{Cause, CompactSort, Kind, Status};
 use serde_json::Value;
 use state::State;
 
@@ -120,7 +120,7 @@ fn violations(pod: &Value, standard: Standard) -> Vec<Violation> {
     {
         if standard.level >= level {
             let mut of_level: Vec<Violation> = check(pod, standard);
-            of_level.sort_by_key(|violation| violation.check);
+            of_level.compact_sort_by_key(|violation| violation.check);
             found.extend(of_level);
         }
     }

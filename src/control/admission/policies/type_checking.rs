@@ -4,7 +4,7 @@
 //! the policy's status; it does not change what the policy does.
 
 use cel::{DeclType, Type, schema_decl_type};
-use objects::{fields, kind};
+use objects::{CompactSort, fields, kind};
 use serde_json::{Value, json};
 use state::State;
 
@@ -83,7 +83,7 @@ fn matched_kinds(state: &State, constraints: &Value) -> Vec<MatchedKind> {
             }
         }
     }
-    found.sort_by(|one, two| one.names.cmp(&two.names));
+    found.compact_sort_by(|one, two| one.names.cmp(&two.names));
     found
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use objects::sealing::{self, DATA_KEYS};
-use objects::{Status, time};
+use objects::{CompactSort, Status, time};
 use registry::Writer;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -77,7 +77,7 @@ fn report(state: &State) -> Value {
             Some((number, json!({"number": number, "made": made, "seals": !record.meta().deleting, "secrets": under})))
         })
         .collect();
-    keys.sort_by_key(|(number, _)| *number);
+    keys.compact_sort_by_key(|(number, _)| *number);
     let keys: Vec<Value> = keys.into_iter().map(|(_, key)| key).collect();
     json!({"keys": keys, "unsealed": secrets().filter(Option::is_none).count()})
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub use objects::kind::REVIEWS;
 use objects::kind::Subresource;
-use objects::{Kind, kind};
+use objects::{CompactSort, Kind, kind};
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -300,7 +300,7 @@ impl ResourceList {
             let entry = ResourceEntry::plain(plural.into(), is_namespaced_review(plural), kind, &["create"]);
             resources.push(ResourceEntry { singular_name: kind.to_lowercase(), ..entry });
         }
-        resources.sort_by(|left, right| left.name.cmp(&right.name));
+        resources.compact_sort_by(|left, right| left.name.cmp(&right.name));
         let group_version = if group.is_empty() { version.into() } else { format!("{group}/{version}") };
         let api_version = (!group.is_empty()).then_some("v1");
         Self { kind: "APIResourceList", api_version, group_version, resources }
@@ -472,7 +472,7 @@ fn resources_of(served: Served<'_>, group: &str, version: &str) -> Vec<ResourceD
         subresources: Vec::new(),
     });
     let mut all: Vec<ResourceDiscovery> = stored.chain(reviews).collect();
-    all.sort_by(|left, right| left.resource.cmp(&right.resource));
+    all.compact_sort_by(|left, right| left.resource.cmp(&right.resource));
     all
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::percent;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use objects::{Key, Resource, Status, conditions};
+use objects::{CompactSort, Key, Resource, Status, conditions};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Precondition, State, Stored};
@@ -149,7 +149,7 @@ fn servers(state: &State) -> Vec<Arc<Server>> {
     // An available server may have namespaced resources by now, whatever its condition says.
     let asked = read.filter(|server| server.available || server.keeps != Some(false));
     let mut servers: Vec<Arc<Server>> = asked.map(Arc::new).collect();
-    servers.sort_by_key(|server| Reverse(server.priority));
+    servers.compact_sort_by_key(|server| Reverse(server.priority));
     servers
 }
 

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use network_model::pod_encryption::{CONDITION, Problem, Switch, Waiting, advance};
-use objects::{Key, Resource, conditions};
+use objects::{CompactSort, Key, Resource, conditions};
 use registry::Draft;
 use registry::encryption_switch::{self, member, record_key};
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ impl Marks {
         }
         // Scripts expect `Ready` to be the last condition, as kubelets write it.
         if let Some(all) = status["conditions"].as_array_mut() {
-            all.sort_by_key(|condition| condition["type"] == "Ready");
+            all.compact_sort_by_key(|condition| condition["type"] == "Ready");
         }
     }
 }

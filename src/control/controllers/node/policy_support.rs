@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use objects::policy_enforcement::{AGENT_TOO_OLD, CONDITION};
 use objects::records::level;
-use objects::{Key, Resource, conditions};
+use objects::{CompactSort, Key, Resource, conditions};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, State};
@@ -48,7 +48,7 @@ fn mark(status: &mut Value, now: Timestamp) {
     conditions::set(status, condition, now);
     // Scripts expect `Ready` to be the last condition, as kubelets write it.
     if let Some(all) = status["conditions"].as_array_mut() {
-        all.sort_by_key(|condition| condition["type"] == "Ready");
+        all.compact_sort_by_key(|condition| condition["type"] == "Ready");
     }
 }
 

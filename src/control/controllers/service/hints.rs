@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
+use objects::CompactSort;
 use serde_json::{Value, json};
 
 /// The annotations that ask for [`Mode::Auto`]. The first one that is present decides.
@@ -129,7 +130,7 @@ fn transfers(surplus: BTreeMap<&str, f64>) -> BTreeMap<&str, Vec<&str>> {
     let mut surplus = Vec::from_iter(surplus);
     let mut transfers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     loop {
-        surplus.sort_by(|(_, one), (_, other)| one.total_cmp(other));
+        surplus.compact_sort_by(|(_, one), (_, other)| one.total_cmp(other));
         let [(receiver, least), .., (giver, most)] = &mut surplus[..] else { return transfers };
         let (spare, missing) = (*most, -*least);
         if spare.min(missing) < 0.5 || spare.max(missing) < 1.0 {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
-use objects::{Key, Resource};
+use objects::{CompactSort, Key, Resource};
 use registry::Draft;
 use serde_json::{Map, Value, json};
 use state::{Event, EventKind, State};
@@ -108,7 +108,7 @@ fn mark(metadata: &mut Value, truncated: bool) {
 /// and whether some were left out, unready ones first.
 fn subsets(mut pods: Vec<(Value, Value, bool)>) -> (Vec<Value>, bool) {
     let text = |value: &Value| value["ip"].to_string() + &value["targetRef"]["uid"].to_string();
-    pods.sort_by_cached_key(|(_, address, ready)| (!ready, text(address)));
+    pods.compact_sort_by_key(|(_, address, ready)| (!ready, text(address)));
     let truncated = pods.len() > ADDRESSES_MAX;
     pods.truncate(ADDRESSES_MAX);
     let mut by_ports: BTreeMap<String, Map<String, Value>> = BTreeMap::new();

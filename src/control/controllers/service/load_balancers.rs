@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use network_model::floating;
-use objects::{Key, Resource};
+use objects::{CompactSort, Key, Resource};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Event, EventKind, State, Stored, Term};
@@ -120,7 +120,7 @@ impl LoadBalancers {
             for other in self.sharing_a_port(&state, &service).into_iter().filter(|one| one.created < stored.created) {
                 older.push((other.key.clone(), other.typed()?));
             }
-            older.sort_by(|one, other| one.0.cmp(&other.0));
+            older.compact_sort_by(|one, other| one.0.cmp(&other.0));
             if is_local(&service) {
                 if awaits_first_slice(&state, key, &service) {
                     return Ok(Requeue::Never);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use objects::CompactSort;
 use serde_json::Value;
 
 /// Endpoints of a slice at most; upstream's default.
@@ -69,7 +70,7 @@ fn identity(endpoint: &Value) -> String {
 
 /// The writes after which the slices contain the wanted groups; deletions come last.
 pub(super) fn pack(mut known: Vec<Slice>, wanted: Vec<Group>) -> Vec<Step> {
-    known.sort_by(|one, other| one.name.cmp(&other.name));
+    known.compact_sort_by(|one, other| one.name.cmp(&other.name));
     let (mut steps, mut last) = (Vec::new(), Vec::new());
     for group in wanted {
         let same = |slice: &Slice| slice.address_type == group.address_type && slice.ports == ports(&group.ports);

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use objects::canonical;
+use objects::{CompactSort, canonical};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{State, Stored};
@@ -96,7 +96,7 @@ impl RevisionHistory {
     pub fn read(state: &State, revisions: &ControllerRefs, owner: &Owner) -> Result<Self, Error> {
         let owned = revisions.owned(state, &owner.stored);
         let mut all: Vec<Revision> = owned.map(|stored| Revision::of(stored)).collect::<Result<_, _>>()?;
-        all.sort_by(|left, right| left.number.cmp(&right.number).then_with(|| left.name.cmp(&right.name)));
+        all.compact_sort_by(|left, right| left.number.cmp(&right.number).then_with(|| left.name.cmp(&right.name)));
         Ok(Self { all, collisions: owner.value["status"]["collisionCount"].as_i64().unwrap_or(0) })
     }
 

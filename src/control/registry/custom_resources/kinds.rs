@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ::crd::definition::{Definition, version_order};
 use ::crd::served::{self, DefinitionState};
-use objects::Kind;
+use objects::{CompactSort, Kind};
 use state::{Revision, State, Stored};
 use store::{Store, Watch};
 use tracing::warn;
@@ -41,7 +41,7 @@ impl ServedKinds {
     }
 
     fn of(mut kinds: Vec<Arc<Kind>>) -> Self {
-        kinds.sort_by(|a, b| {
+        kinds.compact_sort_by(|a, b| {
             let versions = || version_order(&a.version, &b.version);
             a.group.cmp(&b.group).then_with(versions).then_with(|| a.plural.cmp(&b.plural))
         });

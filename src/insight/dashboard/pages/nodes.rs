@@ -7,7 +7,7 @@ use explain::summaries::{self, Basic, Node};
 use explain::text::amount;
 use k8s_openapi::api::core::v1 as api;
 use maud::{Markup, html};
-use objects::pod_phase;
+use objects::{CompactSort, pod_phase};
 use placement::Amounts;
 use state::{Stored, Term};
 
@@ -55,7 +55,7 @@ pub(super) fn status(node: &Stored) -> (Tone, &'static str) {
 pub(super) fn render(view: &Inspector<'_>, route: &Route, usage: &Usage) -> Markup {
     let mut nodes = view.list("nodes", "");
     nodes.retain(|node| node.key.name.contains(&route.search));
-    nodes.sort_by_cached_key(|node| status(node).0);
+    nodes.compact_sort_by_key(|node| status(node).0);
     let (shown, pager) = paged(route, &nodes);
     html! {
         (list_heading(view, route, "Nodes", false))

@@ -3,6 +3,7 @@
 use explain::Inspector;
 use explain::summaries::Workload;
 use maud::{Markup, html};
+use objects::CompactSort;
 use state::Stored;
 
 use crate::route::Route;
@@ -14,7 +15,7 @@ pub(super) fn roots<'a>(view: &Inspector<'a>, resources: &[&str], namespace: &st
     let all = resources.iter().flat_map(|resource| view.list(resource, namespace));
     let roots = all.filter(|one| !view.has_listed_workload(one));
     let mut roots: Vec<(Tone, &Stored)> = roots.filter_map(|one| Some((tree::status(one)?.0, one))).collect();
-    roots.sort_by_key(|(tone, one)| ((*tone).min(Tone::Good), &one.key.namespace, &one.key.name));
+    roots.compact_sort_by_key(|(tone, one)| ((*tone).min(Tone::Good), &one.key.namespace, &one.key.name));
     roots
 }
 

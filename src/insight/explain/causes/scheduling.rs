@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use objects::Key;
+use objects::{CompactSort, Key};
 use placement::InsufficientResource;
 use placement::verdict::{Obstacle, PodName, TopologyRule, Verdicts};
 use serde_json::json;
@@ -238,7 +238,7 @@ fn tally(Subject { view, .. }: &Subject<'_, '_>, verdicts: &Verdicts) -> Vec<Str
         }
     }
     let mut nodes: Vec<_> = nodes.into_iter().collect();
-    nodes.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
+    nodes.compact_sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
     let line = |(reason, nodes): (String, Vec<&str>)| {
         let which = if is_visible { format!(" ({})", names(&nodes)) } else { String::new() };
         format!("{} of {}: {reason}{which}.", nodes.len(), counted(verdicts.nodes.len(), "node"))

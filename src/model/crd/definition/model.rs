@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use objects::Kind;
 use objects::merge_schema::MergeSchema;
+use objects::{CompactSort, Kind};
 use serde_json::Value;
 
 use crate::columns::Column;
@@ -128,7 +128,7 @@ impl Definition {
     /// is the preferred one (`apimachinery/pkg/version/helpers.go`).
     pub fn served(&self) -> Vec<&Version> {
         let mut served: Vec<&Version> = self.versions.iter().filter(|version| version.served).collect();
-        served.sort_by(|a, b| version_order(&a.name, &b.name));
+        served.compact_sort_by(|a, b| version_order(&a.name, &b.name));
         served
     }
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use objects::Cause;
+use objects::{Cause, CompactSort};
 use serde_json::Value;
 
 use super::rule::{CompiledRule, Rule, RuleCompiler, RuleContext};
@@ -38,7 +38,7 @@ pub(crate) fn compile(
     let mut checker = RuleChecker { compiler, known, faults: Faults::default(), total: 0, most_expensive: Vec::new() };
     checker.schema(schema, path, Inherited { root: true, cardinality: Some(1), uncorrelatable: None });
     if checker.total > SCHEMA_COST_MAX && !known {
-        checker.most_expensive.sort_by_key(|(cost, _)| Reverse(*cost));
+        checker.most_expensive.compact_sort_by_key(|(cost, _)| Reverse(*cost));
         for (_, path) in checker.most_expensive.iter().take(EXPENSIVE_MAX) {
             let detail = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
             checker.faults.push(objects::validation::forbidden(path, detail));

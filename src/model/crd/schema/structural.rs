@@ -2,7 +2,7 @@
 //!
 //! Follows upstream's `pkg/apiserver/schema/{validation,complete}.go`.
 
-use objects::Cause;
+use objects::{Cause, CompactSort};
 use serde_json::Value;
 
 use super::model::{Additional, Extensions, Schema, Type, ValueValidations};
@@ -15,7 +15,7 @@ pub(crate) fn check(schema: &Schema, path: &FieldPath<'_>) -> Vec<Cause> {
     structure(schema, Level::Root, path, &mut faults);
     complete(schema, Some(schema), path, path, &mut faults);
     let mut causes = faults.into_causes();
-    causes.sort_by(|a, b| (&a.field, &a.message).cmp(&(&b.field, &b.message)));
+    causes.compact_sort_by(|a, b| (&a.field, &a.message).cmp(&(&b.field, &b.message)));
     causes
 }
 

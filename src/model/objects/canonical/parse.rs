@@ -10,7 +10,7 @@ use serde_json::{Map, Number, Value};
 
 use super::path::Path;
 use super::warning::{WARNINGS_MAX, Warning};
-use crate::{Status, json};
+use crate::{CompactSort, Status, json};
 
 /// How deep the objects and lists of an API object may nest, not counting its managed fields.
 pub const DEPTH_MAX: usize = 512;
@@ -58,7 +58,7 @@ pub(super) fn in_order(text: &[u8], repeated: Vec<Warning>, unknown: Vec<Warning
         let sought = warnings.iter().map(|one| (one.path().to_owned(), Vec::new())).collect();
         // It was read once, so it can be read again.
         let found = read(text, State { sought, ..State::default() }).map(|(_, state)| state.sought).unwrap_or_default();
-        warnings.sort_by_key(|one| {
+        warnings.compact_sort_by_key(|one| {
             // A key is repeated where it stands for the second time.
             let which = usize::from(matches!(one, Warning::Duplicate(_)));
             found.get(one.path()).and_then(|places| places.get(which).copied())

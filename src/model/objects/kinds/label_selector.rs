@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::validation::{Faults, list, names};
-use crate::values;
+use crate::{CompactSort, values};
 
 /// Validates the operator of an expression, and how many values it has.
 pub(super) fn validate_operator(faults: &mut Faults, path: &str, expression: &Value) {
@@ -63,6 +63,6 @@ pub(super) fn text(selector: &Value) -> String {
             },
         ));
     }
-    terms.sort_by(|a, b| a.0.cmp(b.0));
+    terms.compact_sort_by(|a, b| a.0.cmp(b.0));
     terms.into_iter().map(|(_, term)| term).collect::<Vec<_>>().join(",")
 }

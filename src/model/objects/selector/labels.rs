@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::{REQUIREMENTS_MAX, TEXT_MAX};
-use crate::Status;
 use crate::validation::names;
+use crate::{CompactSort, Status};
 
 /// A label selector: all requirements must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -152,7 +152,7 @@ impl Labels {
     /// The selector as text in upstream's spelling, as `status.selector` of a Scale has it.
     pub fn to_text(&self) -> String {
         let mut parts: Vec<&Requirement> = self.requirements.iter().collect();
-        parts.sort_by(|a, b| a.key.cmp(&b.key));
+        parts.compact_sort_by(|a, b| a.key.cmp(&b.key));
         let texts: Vec<String> = parts
             .into_iter()
             .map(|requirement| {

@@ -2,6 +2,7 @@
 //!
 //! Follows upstream's `plugin/pkg/auth/authorizer/rbac/bootstrappolicy`. [`crate::reconcile`] keeps them up to date.
 
+use objects::CompactSort;
 use serde_json::{Value, json};
 
 use crate::{Error, GROUP, RbacKind, Rule};
@@ -46,7 +47,7 @@ fn parse(text: &str) -> Result<Vec<(RbacKind, Value)>, Error> {
     }
     let mut objects: Vec<(RbacKind, Value)> = drafts.into_iter().flat_map(Draft::finish).collect();
     let rank = |kind: RbacKind| RbacKind::ALL.iter().position(|other| *other == kind);
-    objects.sort_by_key(|(kind, _)| rank(*kind));
+    objects.compact_sort_by_key(|(kind, _)| rank(*kind));
     Ok(objects)
 }
 

@@ -3,6 +3,7 @@
 //! An image that had its name before the pull belongs to somebody else, as on a developer's machine, also when the pull has
 //! updated it.
 
+use objects::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -59,7 +60,7 @@ impl OwnImages {
     /// The ids and names of the images that were last used before `time`, the longest unused first.
     pub fn unused_since(&self, time: i64) -> Vec<(String, Vec<String>)> {
         let mut unused: Vec<_> = self.0.iter().filter(|(_, image)| image.used < time).collect();
-        unused.sort_by_key(|(_, image)| image.used);
+        unused.compact_sort_by_key(|(_, image)| image.used);
         unused.into_iter().map(|(id, image)| (id.clone(), image.names.clone())).collect()
     }
 

@@ -4,6 +4,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use objects::CompactSort;
 use pods::config::ConfigData;
 use runtime::Credentials;
 use serde_json::Value;
@@ -131,7 +132,7 @@ impl Pattern {
 pub(crate) fn for_image(logins: Vec<Login>, reference: &str) -> Vec<Login> {
     let (host, path) = split(reference);
     let mut fitting: Vec<Login> = logins.into_iter().filter(|login| login.pattern.matches(&host, &path)).collect();
-    fitting.sort_by_key(|login| (Reverse(login.pattern.path.len()), login.pattern.host.contains('*')));
+    fitting.compact_sort_by_key(|login| (Reverse(login.pattern.path.len()), login.pattern.host.contains('*')));
     let mut known: Vec<Credentials> = Vec::new();
     fitting.retain(|login| {
         let new = !known.contains(&login.credentials);

@@ -4,6 +4,8 @@
 //! a stall that lasts. If a pod takes memory faster, the kernel kills it within the pods' cgroup, and the agent turns
 //! that into an eviction.
 
+use objects::CompactSort;
+
 use super::conditions::Conditions;
 use super::thresholds::{EvictionOptions, Pressure, Signal, Thresholds};
 use std::collections::BTreeMap;
@@ -112,7 +114,8 @@ impl Tracker {
             }
         }
         self.observed.retain(|_, (at, _)| now.saturating_duration_since(*at) <= options.transition);
-        shortages.sort_by_key(|shortage| (shortage.source.signal.pressure(), !shortage.is_hard, shortage.source));
+        shortages
+            .compact_sort_by_key(|shortage| (shortage.source.signal.pressure(), !shortage.is_hard, shortage.source));
         let pressures = self.observed.iter().map(|(pressure, (_, message))| (*pressure, message.clone())).collect();
         let ignored_thresholds = (!ignored.is_empty()).then(|| {
             let ignored = ignored.join("; ");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use objects::CompactSort;
 use runtime::PodRef;
 
 use crate::usage::machine::ProcessIds;
@@ -100,7 +101,7 @@ impl Summary {
     /// The pods, ordered by namespace and name. Of two with the same name, as after a forced deletion, only the newer one.
     pub fn newest_pods(&self) -> Vec<&PodStats> {
         let mut pods: Vec<&PodStats> = self.pods.iter().collect();
-        pods.sort_by_key(|&it| (&it.pod.namespace, &it.pod.name, std::cmp::Reverse(it.started)));
+        pods.compact_sort_by_key(|&it| (&it.pod.namespace, &it.pod.name, std::cmp::Reverse(it.started)));
         pods.dedup_by(|one, other| (&one.pod.namespace, &one.pod.name) == (&other.pod.namespace, &other.pod.name));
         pods
     }

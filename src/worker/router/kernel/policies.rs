@@ -1,5 +1,7 @@
 //! Loads a node's NetworkPolicies into its router, and keeps them there.
 
+use objects::CompactSort;
+
 use super::elements::{Connection, ELEMENTS_MAX};
 use super::names::Names;
 use super::programs::{nft, order, run};
@@ -131,7 +133,7 @@ impl Router {
             };
             drops.extend(policy::parse_drops(direction, &listing).map_err(Error::Drops)?);
         }
-        drops.sort_by_key(|dropped| dropped.age_seconds);
+        drops.compact_sort_by_key(|dropped| dropped.age_seconds);
         Ok(drops)
     }
 }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use explain::text::names;
 use k8s_openapi::api::core::v1 as api;
 use network_model::policies::{Connection, Direction, End, Pod, Policy, Protocol, Side, judge, label_set};
+use objects::CompactSort;
 use router::policy::Dropped;
 
 use super::allowance::{Allowance, field, manifest};
@@ -254,7 +255,7 @@ impl<'a> Review<'a> {
         out.manifest = manifest(&self.allowances, &self.policies);
 
         let mut drops: Vec<RecentDrop> = self.own_drops().map(|(node, one)| recent_drop(node, one)).collect();
-        drops.sort_by_key(|one| one.age_seconds);
+        drops.compact_sort_by_key(|one| one.age_seconds);
         for one in drops.iter().take(DROPS_SHOWN) {
             out.warn("drops", self.describe(one));
         }

@@ -18,6 +18,8 @@ mod tests;
 
 use std::cmp::Reverse;
 
+use objects::CompactSort;
+
 use super::finding::Finding;
 use super::observation::Observation;
 
@@ -36,6 +38,6 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         nodes::find,
     ];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
-    findings.sort_by_key(|finding| Reverse(finding.severity));
+    findings.compact_sort_by_key(|finding| Reverse(finding.severity));
     findings
 }

@@ -16,7 +16,7 @@ use http::HeaderMap;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue, VARY};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use objects::{Kind, Status};
+use objects::{CompactSort, Kind, Status};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
@@ -64,7 +64,7 @@ impl Form {
             })
             .collect();
         // Stable: among equals the first one named wins.
-        offers.sort_by(|left, right| right.0.total_cmp(&left.0));
+        offers.compact_sort_by(|left, right| right.0.total_cmp(&left.0));
         offers.first().map(|(_, form)| *form)
     }
 

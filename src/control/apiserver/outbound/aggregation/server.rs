@@ -5,8 +5,8 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use identity::{ReloadableCert, tls};
-use objects::Resource;
 use objects::kind::{self, REVIEWS};
+use objects::{CompactSort, Resource};
 use rustls::ClientConfig;
 use serde_json::Value;
 use state::State;
@@ -96,8 +96,9 @@ impl Server {
 pub fn all(state: &State) -> Vec<Arc<Server>> {
     let read = state.list(&api_services()).filter_map(|stored| Server::read(&stored.to_value().ok()?));
     let mut servers: Vec<Arc<Server>> = read.filter(|server| !server.is_built_in()).map(Arc::new).collect();
-    servers
-        .sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| (&a.group, &a.version).cmp(&(&b.group, &b.version))));
+    servers.compact_sort_by(|a, b| {
+        b.priority.cmp(&a.priority).then_with(|| (&a.group, &a.version).cmp(&(&b.group, &b.version)))
+    });
     servers
 }
 

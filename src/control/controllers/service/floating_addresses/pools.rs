@@ -12,7 +12,7 @@ use network_model::floating;
 use network_model::floating::{POOLS, PoolSpec, Problem, RECORDS, Range, Reserved};
 use objects::allocation::RANGES;
 use objects::records::{api_address, level};
-use objects::{Key, Resource, conditions};
+use objects::{CompactSort, Key, Resource, conditions};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{Event, State, Stored};
@@ -44,7 +44,7 @@ impl AddressPools {
         if stored.is_empty() || !is_enabled(&state) {
             return Ok(Requeue::Never);
         }
-        stored.sort_by_key(|pool| pool.created);
+        stored.compact_sort_by_key(|pool| pool.created);
         let views: Vec<_> = stored.iter().map(|pool| PoolView::of(pool)).collect();
         let pools: Vec<(&Arc<Stored>, &PoolSpec)> =
             stored.iter().zip(&views).filter_map(|(pool, view)| Some((*pool, &Option::as_ref(view)?.spec))).collect();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use objects::{conditions, time};
+use objects::{CompactSort, conditions, time};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -109,7 +109,7 @@ impl Verdict {
             status["lastScaleTime"] = json!(time::format(now));
         }
         self.conditions
-            .sort_by_key(|one| [ABLE, ACTIVE, LIMITED, AT_ZERO].iter().position(|kind| one["type"] == *kind));
+            .compact_sort_by_key(|one| [ABLE, ACTIVE, LIMITED, AT_ZERO].iter().position(|kind| one["type"] == *kind));
         for mut condition in self.conditions {
             condition["observedGeneration"] = json!(generation);
             conditions::set(&mut status, condition, now);

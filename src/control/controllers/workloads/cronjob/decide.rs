@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use objects::schedule::{self, Schedule};
-use objects::time;
+use objects::{CompactSort, time};
 use serde_json::{Value, json};
 
 use crate::EventText;
@@ -162,7 +162,7 @@ impl Plan {
         for (end, limit) in [(End::Complete, "successfulJobsHistoryLimit"), (End::Failed, "failedJobsHistoryLimit")] {
             let Some(limit) = spec[limit].as_u64().and_then(|limit| usize::try_from(limit).ok()) else { continue };
             let mut finished: Vec<&JobInfo> = jobs.iter().filter(|job| job.end == Some(end)).collect();
-            finished.sort_by_key(|job| (job.started.is_none(), job.started, job.name.clone()));
+            finished.compact_sort_by_key(|job| (job.started.is_none(), job.started, job.name.clone()));
             for job in &finished[..finished.len().saturating_sub(limit)] {
                 self.remove(&job.name);
             }

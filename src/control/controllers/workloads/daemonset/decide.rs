@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use objects::CompactSort;
 use serde_json::{Value, json};
 
 use crate::pods::PodInfo;
@@ -139,7 +140,7 @@ fn by_node<'a>(spec: &'a Spec, pods: &'a [DaemonPod]) -> BTreeMap<&'a str, Vec<&
         nodes.entry(&pod.node).or_default().push(pod);
     }
     for there in nodes.values_mut() {
-        there.sort_by(|left, right| age(left).cmp(&age(right)));
+        there.compact_sort_by(|left, right| age(left).cmp(&age(right)));
     }
     nodes
 }

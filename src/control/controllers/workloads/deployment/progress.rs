@@ -3,7 +3,7 @@
 //! Follows upstream's `controller/deployment/sync.go` (`calculateStatus`) and `progress.go`.
 
 use jiff::Timestamp;
-use objects::{conditions, time};
+use objects::{CompactSort, conditions, time};
 use serde_json::{Value, json};
 
 use super::model::{Deployment, ReplicaSet};
@@ -185,6 +185,6 @@ fn force(status: &mut Value, kind: &str, value: &str, reason: &str, message: &st
     conditions::set(status, condition, now);
     // As upstream, the condition that changed last is the last.
     if let Some(all) = status["conditions"].as_array_mut() {
-        all.sort_by_key(|one| one["type"] == kind);
+        all.compact_sort_by_key(|one| one["type"] == kind);
     }
 }

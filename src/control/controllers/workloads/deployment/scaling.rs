@@ -2,6 +2,8 @@
 //!
 //! Follows upstream's `controller/deployment/rolling.go`, `recreate.go` and `sync.go` (`scale`).
 
+use objects::CompactSort;
+
 use super::model::{Deployment, ReplicaSet};
 use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
 
@@ -42,7 +44,7 @@ pub(super) fn roll(wanted: &Deployment, new: &ReplicaSet, old: &[&ReplicaSet]) -
 /// Scales old sets down: by their unavailable pods first, then by as many available ones as are not needed.
 fn scale_down_old(wanted: &Deployment, new: &ReplicaSet, old: &[&ReplicaSet]) -> Vec<Resize> {
     let mut old: Vec<&ReplicaSet> = old.iter().copied().filter(|set| set.replicas > 0).collect();
-    old.sort_by_key(|set| set.created);
+    old.compact_sort_by_key(|set| set.created);
     let asked: i64 = old.iter().map(|set| set.replicas).sum::<i64>() + new.replicas;
     let new_missing = (new.replicas - new.lasting_available()).max(0);
     let most = asked - wanted.min_available() - new_missing;
@@ -100,7 +102,7 @@ pub(super) fn scale(wanted: &Deployment, new: Option<&ReplicaSet>, old: &[&Repli
     let missing = allowed - active.iter().map(|set| set.replicas).sum::<i64>();
     let mut order = active;
     // Larger sets come first; among equals the newer is scaled up first, and the older down.
-    order.sort_by(|left, right| {
+    order.compact_sort_by(|left, right| {
         let by_age = left.created.cmp(&right.created);
         right.replicas.cmp(&left.replicas).then(if missing > 0 { by_age.reverse() } else { by_age })
     });
@@ -154,7 +156,7 @@ pub(super) fn surplus_history(wanted: &Deployment, old: &[&ReplicaSet]) -> Vec<S
         return Vec::new();
     };
     let mut old: Vec<&ReplicaSet> = old.iter().copied().filter(|set| !set.deleting).collect();
-    old.sort_by(|left, right| left.revision().cmp(&right.revision()).then(left.created.cmp(&right.created)));
+    old.compact_sort_by(|left, right| left.revision().cmp(&right.revision()).then(left.created.cmp(&right.created)));
     let surplus = old.len().saturating_sub(keep);
     let is_empty = |set: &&ReplicaSet| {
         let settled = set.generation <= set.count("observedGeneration");

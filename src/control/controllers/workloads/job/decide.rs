@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use objects::{conditions, time};
+use objects::{CompactSort, conditions, time};
 use serde_json::{Value, json};
 
 use super::backoff::Backoff;
@@ -340,7 +340,7 @@ impl Plan {
         self.delete = stray.iter().take(BURST_REPLICAS).map(|pod| pod.name.clone()).collect();
         if keep.len() > wanted {
             // Surplus pods: those that have progressed least, then those with the highest indexes.
-            keep.sort_by_key(|pod| (pod.ready, pod.phase, Reverse((pod.restarts, pod.index, pod.at))));
+            keep.compact_sort_by_key(|pod| (pod.ready, pod.phase, Reverse((pod.restarts, pod.index, pod.at))));
             self.delete.extend(keep.iter().take((keep.len() - wanted).min(BURST_REPLICAS)).map(|pod| pod.name.clone()));
             return;
         }
