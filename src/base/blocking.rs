@@ -1,14 +1,18 @@
 //! Work that blocks, such as file system calls: on tokio's blocking pool, or on a thread of its own. On a simulated
 //! [`Host`] both are tasks.
 
+use std::any::Any;
 use std::io;
+use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 use crate::host::{self, Host};
 
@@ -19,19 +23,37 @@ use crate::host::{self, Host};
 pub async fn blocking<T: Send + 'static, E: ToString + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {
-    match tokio::task::spawn_blocking(work).await {
+    match spawn_blocking(work).await {
         Ok(outcome) => outcome.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     }
 }
 
-/// As [`tokio::task::spawn_blocking`], for code that also runs in a simulator.
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    // Boxed, so that tokio's tasks are compiled once for each result, not for each caller.
-    spawn_boxed(Box::new(work))
+/// As [`tokio::task::spawn_blocking`], but it also runs in a simulator, and tokio's task is compiled once for all callers.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BlockingTask<T> {
+    BlockingTask { handle: spawn_erased(Box::new(move || -> Erased { Box::new(work()) })), result: PhantomData }
 }
 
-fn spawn_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
+type Erased = Box<dyn Any + Send>;
+
+/// The pending result of [`spawn_blocking`]. The work continues if this is dropped.
+pub struct BlockingTask<T> {
+    handle: JoinHandle<Erased>,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T: 'static> Future for BlockingTask<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.handle).poll(context).map_ok(|result| match result.downcast::<T>() {
+            Ok(result) => *result,
+            Err(_) => unreachable!("the task returns what its work returned"),
+        })
+    }
+}
+
+fn spawn_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> {
     match host::current() {
         None => tokio::task::spawn_blocking(work),
         Some(host) => tokio::spawn(async move { simulate(&*host, work).await }),

@@ -28,7 +28,7 @@ pub mod task;
 pub mod telemetry;
 
 pub use backoff::Backoff;
-pub use blocking::{Blocker, DedicatedThread, blocking, spawn_blocking};
+pub use blocking::{Blocker, BlockingTask, DedicatedThread, blocking, spawn_blocking};
 pub use deadline::{Elapsed, within};
 pub use error::Error;
 pub use log_limit::LogLimit;

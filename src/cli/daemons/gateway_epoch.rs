@@ -43,7 +43,7 @@ pub async fn keep(kubeconfig: Option<PathBuf>, newest: NewestEpoch, mut saved: E
             return;
         };
         let epoch = newest.get();
-        let saving = tokio::task::spawn_blocking(move || {
+        let saving = base::spawn_blocking(move || {
             save(&kubeconfig, &Kubeconfig::load(&kubeconfig)?.trust, &epoch).map(|()| epoch)
         });
         match saving.await {

@@ -473,7 +473,7 @@ async fn document(context: &RequestContext) -> Result<Response, Status> {
         None => {
             // The first request generates all schemas, which would block other requests for too long.
             let path = path.to_owned();
-            let making = tokio::task::spawn_blocking(move || openapi::answer(&path, &custom));
+            let making = base::spawn_blocking(move || openapi::answer(&path, &custom));
             making.await.map_err(Status::internal)?.ok_or_else(Status::no_such_path)?
         }
     };

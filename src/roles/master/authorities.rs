@@ -167,7 +167,7 @@ impl Authorities {
                 let (own, revision) = (Arc::clone(&self), stored.revision);
                 let record = Record::read(&stored.object).map_err(|error| Error::Refused(error.to_string()));
                 let following = move || record.and_then(|record| own.adopt(&record));
-                match tokio::task::spawn_blocking(following).await {
+                match base::spawn_blocking(following).await {
                     Ok(Ok(())) => followed = Some(revision),
                     Ok(Err(error @ Error::Refused(_))) => {
                         // In the log of a master that has just joined, an older record may come first.

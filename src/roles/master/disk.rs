@@ -122,7 +122,7 @@ pub async fn watch(
     let mut now = Level::Normal;
     loop {
         let compaction = compaction.clone();
-        if let Ok(bytes) = tokio::task::spawn_blocking(move || compaction.bytes()).await {
+        if let Ok(bytes) = base::spawn_blocking(move || compaction.bytes()).await {
             disk.compaction.store(bytes, Ordering::Relaxed);
         }
         if disk.measure() {

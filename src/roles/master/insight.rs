@@ -44,7 +44,7 @@ pub(crate) async fn answer(store: &Store, request: InsightRequest, master: Maste
         && Caller(&request).allows("list", &Key::new("nodes.metrics.k8s.io", "", ""), "");
     let usage = if shows_usage { usage(store, &request.state).await } else { Usage::new() };
     // Off the workers, which also serve Raft's peers.
-    tokio::task::spawn_blocking(move || compute(&request, master, usage)).await.map_err(Status::internal)?
+    base::spawn_blocking(move || compute(&request, master, usage)).await.map_err(Status::internal)?
 }
 
 fn compute(

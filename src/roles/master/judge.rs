@@ -40,7 +40,7 @@ impl SharedJudge {
                 break slot.take();
             }
         };
-        tokio::task::spawn_blocking(move || drop(idle));
+        base::spawn_blocking(move || drop(idle));
     }
 
     /// Discards the judge of a request that panicked, since it may be half updated.

@@ -137,7 +137,7 @@ async fn renew(node: &str, client: &Client, stored: &StoredCertificate, serving:
     let credential = key.complete(certificate).map_err(text)?;
     // Saved first: after a crash the old certificate is still valid, but the new one would be lost.
     let (saved, file) = (credential.clone(), stored.file.clone());
-    let saving = tokio::task::spawn_blocking(move || saved.save(&file)).await;
+    let saving = base::spawn_blocking(move || saved.save(&file)).await;
     saving.map_err(|error| error.to_string())?.map_err(text)?;
     stored.certificate.replace(credential).map_err(text)?;
     if !serving {

@@ -180,7 +180,7 @@ pub(crate) async fn maintain(context: Arc<Context>) {
         let wanted = current_logs(&context);
         if is_due || links.logs.keys().ne(&wanted) {
             let dir = context.options.container_logs_dir.clone();
-            let updating = tokio::task::spawn_blocking(move || (links.update(&dir, &wanted).err(), links));
+            let updating = base::spawn_blocking(move || (links.update(&dir, &wanted).err(), links));
             let (error, updated) = updating.await.unwrap_or_default();
             if let Some(error) = error.as_ref().filter(|_| !is_failing) {
                 tracing::warn!(%error, "failed to link container logs for log collectors, retrying: check containerLogsDir");

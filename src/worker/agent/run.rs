@@ -42,7 +42,7 @@ pub fn run(
         options.check()?;
         let opening = options.clone();
         let engine_shares_mounts = runtime.shares_mounts().await?;
-        let (data_folder, seen, disk_bytes) = tokio::task::spawn_blocking(move || {
+        let (data_folder, seen, disk_bytes) = base::spawn_blocking(move || {
             let (data_folder, seen) = DataFolder::open(&opening, engine_shares_mounts)?;
             let size = data_folder.disk_bytes()?;
             Ok::<_, Error>((data_folder, seen, size))

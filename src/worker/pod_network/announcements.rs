@@ -89,7 +89,7 @@ pub fn announce_addresses(context: Arc<Context>, floor: RevisionFloor, stopping:
     Box::pin(async move {
         // A local cluster is not exposed to the machine's network.
         let mut can_announce = context.router.is_some() && !context.address.is_loopback();
-        if can_announce && let Ok(Some(reason)) = tokio::task::spawn_blocking(announce::missing).await {
+        if can_announce && let Ok(Some(reason)) = base::spawn_blocking(announce::missing).await {
             tracing::warn!(reason, "this node cannot hold floating addresses");
             can_announce = false;
         }

@@ -62,12 +62,12 @@ pub fn maintain(context: Arc<Context>, floor: RevisionFloor, stopping: Stopping)
             context.network.mode.send_replace(Mode::Bridge(reason));
             return;
         }
-        let without_ipv6 = tokio::task::spawn_blocking(Router::ipv6_missing).await.unwrap_or_default();
+        let without_ipv6 = base::spawn_blocking(Router::ipv6_missing).await.unwrap_or_default();
         let entrances =
             Entrances { own: context.address, external: context.external_address, external_ips: options.external_ips };
         let mirror = Mirror::start(&context.client, &floor, &stopping, entrances);
         let dns_rules = crate::custom_dns::start(&context, &floor, &stopping).await;
-        let sees_sockets = tokio::task::spawn_blocking(Router::sees_sockets).await.unwrap_or(false);
+        let sees_sockets = base::spawn_blocking(Router::sees_sockets).await.unwrap_or(false);
         if !sees_sockets {
             tracing::warn!(
                 "kernel lacks nft_socket or nft_hash; pods cannot use DNS or reach the API while the agent is down"
@@ -116,7 +116,7 @@ async fn check_machine(context: &Context) -> Result<(), String> {
     if context.address.is_ipv6() {
         missing.push("the node address is IPv6: configure an IPv4 address".to_owned());
     }
-    missing.extend(tokio::task::spawn_blocking(Router::missing).await.unwrap_or_default());
+    missing.extend(base::spawn_blocking(Router::missing).await.unwrap_or_default());
     if missing.is_empty() {
         return Ok(());
     }

@@ -9,9 +9,9 @@ pub const DEADLINE: Duration = Duration::from_secs(15);
 /// Runs a blocking call with the deadline. Not on tokio's pool: a call stuck on a dead disk would delay the exit.
 pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new()
-        .spawn(move || drop(sender.send(call())))
-        .map_err(|error| format!("failed to start a thread: {error}"))?;
+    // Boxed, so that the start of a thread is compiled once for all calls.
+    let thread: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(call())));
+    std::thread::Builder::new().spawn(thread).map_err(|error| format!("failed to start a thread: {error}"))?;
     within(DEADLINE, receiver).await
 }
 

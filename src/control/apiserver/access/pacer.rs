@@ -92,7 +92,7 @@ impl Pacer {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
         let thread = Arc::clone(&self.blocking_threads).acquire_owned().await.map_err(Status::internal)?;
-        let working = task::spawn_blocking(move || {
+        let working = base::spawn_blocking(move || {
             let _thread = thread;
             work()
         });

@@ -73,7 +73,7 @@ async fn rewrite_within(memory: &'static Semaphore, response: Response, links: L
                 let Some(mut rewritten) = rewritten.map(|bytes| Page { bytes, reserved: None }) else { return page };
                 if rewritten.reserve(memory) { rewritten } else { page }
             };
-            let page = tokio::task::spawn_blocking(rewriting).await.map_err(Status::internal)?;
+            let page = base::spawn_blocking(rewriting).await.map_err(Status::internal)?;
             parts.headers.remove(CONTENT_LENGTH);
             return Ok(Response::from_parts(parts, reply::full(Bytes::from_owner(page))));
         };

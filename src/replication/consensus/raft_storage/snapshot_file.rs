@@ -10,7 +10,6 @@ use std::task::{Context, Poll, ready};
 use database::files::File;
 use database::snapshot::Snapshots;
 use tokio::io::{self, AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
-use tokio::task::JoinHandle;
 use tracing::warn;
 
 /// The file of a snapshot that is sent to or received from a peer. A call that is pending must be polled to its end
@@ -24,7 +23,7 @@ pub struct SnapshotFile {
     /// Whether the file is temporary, to be removed unless it becomes a snapshot.
     temporary: bool,
     /// The call that is under way; it yields the bytes that it has read.
-    pending: Option<JoinHandle<io::Result<Vec<u8>>>>,
+    pending: Option<base::BlockingTask<io::Result<Vec<u8>>>>,
 }
 
 impl SnapshotFile {

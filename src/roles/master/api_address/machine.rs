@@ -27,7 +27,7 @@ pub fn check_new_api_address(
 
 /// The forwarding of an address to the API on `listen`, not yet installed.
 pub async fn forwarding(address: SocketAddr, listen: SocketAddr) -> Result<ApiForwarding, String> {
-    let networks = tokio::task::spawn_blocking(announce::networks).await.map_err(std::io::Error::other).flatten();
+    let networks = base::spawn_blocking(announce::networks).await.map_err(std::io::Error::other).flatten();
     let networks = networks.map_err(|error| format!("failed to list the network interfaces: {error}"))?;
     let target = rules::target(address.ip(), &networks, listen)?;
     if let Some(missing) = announce::missing() {

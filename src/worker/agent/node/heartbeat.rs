@@ -203,7 +203,7 @@ async fn update_masters(context: &Context, masters: &[Address]) {
     }
     let (folder, list) = (context.data_folder.clone(), endpoints.snapshot());
     let saving =
-        tokio::task::spawn_blocking(move || if folder.masters() == list { Ok(()) } else { folder.save_masters(&list) });
+        base::spawn_blocking(move || if folder.masters() == list { Ok(()) } else { folder.save_masters(&list) });
     let outcome = saving.await;
     let failed = matches!(outcome, Ok(Err(_)));
     let failed_before = context.masters_unsaved.swap(failed, Ordering::Relaxed);

@@ -65,7 +65,7 @@ pub(crate) async fn dispatch(context: Arc<Context>, floor: RevisionFloor, stoppi
     }
     if !context.options.hollow {
         let folder = context.data_folder.clone();
-        for pod in tokio::task::spawn_blocking(move || folder.saved_pods()).await.unwrap_or_default() {
+        for pod in base::spawn_blocking(move || folder.saved_pods()).await.unwrap_or_default() {
             dispatcher.dispatch_pod(Arc::new(pod), true);
         }
     }

@@ -69,7 +69,7 @@ async fn probe(pause: &mut Backoff, attempts: u32) -> Option<String> {
         if pause.attempts() > 0 || reason.is_some() {
             pause.wait().await;
         }
-        let outcome = tokio::task::spawn_blocking(Router::policies_missing).await;
+        let outcome = base::spawn_blocking(Router::policies_missing).await;
         reason = Some(outcome.unwrap_or_else(|error| Some(error.to_string()))?);
     }
     reason

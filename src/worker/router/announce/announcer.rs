@@ -180,7 +180,7 @@ pub async fn probe(address: IpAddr) -> io::Result<Option<Mac>> {
 /// # Errors
 /// As [`probe`].
 pub async fn probe_all(address: IpAddr) -> io::Result<BTreeSet<Mac>> {
-    let link = tokio::task::spawn_blocking(move || links::link_for(address)).await??;
+    let link = base::spawn_blocking(move || links::link_for(address)).await??;
     let link = link.ok_or_else(|| io::Error::other(format!("no subnet of this machine contains {address}")))?;
     if link.networks.iter().any(|own| own.addr() == address) {
         return Ok(BTreeSet::from([link.mac()]));
@@ -220,13 +220,13 @@ async fn receive(sessions: &mut [Session]) {
 /// Ends sessions. Closing a packet socket waits for an RCU grace period.
 fn close(sessions: &mut Vec<Session>, is_over: impl Fn(&Session) -> bool) {
     for session in sessions.extract_if(.., |session| is_over(session)) {
-        tokio::task::spawn_blocking(move || drop(session));
+        base::spawn_blocking(move || drop(session));
     }
 }
 
 async fn list_links(delay: Duration) -> Option<Vec<Link>> {
     tokio::time::sleep(delay).await;
-    let listed = tokio::task::spawn_blocking(links::list).await.ok()?;
+    let listed = base::spawn_blocking(links::list).await.ok()?;
     listed.inspect_err(|error| tracing::warn!(%error, "failed to list network links, retrying")).ok()
 }
 

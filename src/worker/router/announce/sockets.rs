@@ -50,7 +50,7 @@ impl Sockets {
         let (index, link) = (link.index(), link.clone());
         let ethertype = if ipv6 { ETHERTYPE_IPV6 } else { ETHERTYPE_ARP };
         // Binding a packet socket waits for an RCU grace period.
-        let opening = tokio::task::spawn_blocking(move || (open(&link, ETHERTYPE_CLAIMS), open(&link, ethertype)));
+        let opening = base::spawn_blocking(move || (open(&link, ETHERTYPE_CLAIMS), open(&link, ethertype)));
         let (claims, discovery) = opening.await?;
         let groups = ipv6.then(|| Socket::new(Domain::IPV6, Type::DGRAM, None)).transpose()?;
         let groups = groups.map(|socket| (socket, BTreeSet::new()));

@@ -105,7 +105,7 @@ impl Connection {
     pub async fn change<K: KeyBytes>(&self, table: &str, groups: &[ElementGroup<'_, K>]) -> Result<(), Error> {
         let message = transaction(self.family, table, groups);
         let socket = Arc::clone(&self.socket);
-        let sending = tokio::task::spawn_blocking(move || send(&socket, &message));
+        let sending = base::spawn_blocking(move || send(&socket, &message));
         let sent = base::within(DEADLINE, "a change of elements in nftables", sending).await?;
         sent.map_err(io::Error::other).and_then(|sent| sent).map_err(Error::Elements)
     }

@@ -34,12 +34,13 @@ where
     let failed = |source| Error::Namespace { path: namespace.unwrap_or(Path::new(HOST)).to_owned(), source };
     let (sender, receiver) = oneshot::channel();
     let (runtime, path) = (Handle::current(), namespace.map(Path::to_owned));
-    let thread = move || {
+    // Boxed, so that the start of a thread is compiled once for all jobs.
+    let thread: Box<dyn FnOnce() + Send> = Box::new(move || {
         let _context = runtime.enter();
         let enter = |path| -> io::Result<()> { Ok(setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?) };
         // The caller may have given up.
         let _ = sender.send(path.map_or(Ok(()), enter).map(|()| job()));
-    };
+    });
     std::thread::Builder::new().name("network".to_owned()).spawn(thread).map_err(failed)?;
     let outcome = receiver.await.unwrap_or_else(|_| Err(io::Error::other("its thread exited early")));
     outcome.map_err(failed)

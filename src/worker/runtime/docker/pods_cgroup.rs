@@ -107,7 +107,7 @@ fn failure(reason: impl Into<String>) -> Error {
 }
 
 async fn blocking<T: Send + 'static>(job: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(job).await.map_err(|error| failure(error.to_string()))?
+    base::spawn_blocking(job).await.map_err(|error| failure(error.to_string()))?
 }
 
 /// The weight of cgroup v2 for shares of cgroup v1, converted so that the defaults are equal.

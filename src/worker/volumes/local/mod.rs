@@ -362,7 +362,7 @@ impl LocalVolumes {
         if self.image(name).exists() || !folder.is_dir() {
             return None;
         }
-        tokio::task::spawn_blocking(move || folder_usage(&folder)).await.ok()
+        base::spawn_blocking(move || folder_usage(&folder)).await.ok()
     }
 
     /// Deletes for good what was put away a day ago.
@@ -373,7 +373,7 @@ impl LocalVolumes {
             // Of a move that was given up.
             deleted::remove_expired(&folder.join(transfer::INCOMING), SystemTime::now());
         };
-        let _ = tokio::task::spawn_blocking(remove).await;
+        let _ = base::spawn_blocking(remove).await;
     }
 
     /// Whether the data of a volume are on this node. Deleted ones are brought back.

@@ -56,7 +56,7 @@ impl Round {
             let file = Arc::clone(&file);
             async move {
                 let length = FRAME_BYTES.min(end - start);
-                tokio::task::spawn_blocking(move || frame(&file, start, length)).await.map_err(io::Error::other)?
+                base::spawn_blocking(move || frame(&file, start, length)).await.map_err(io::Error::other)?
             }
         })
     }

@@ -94,7 +94,7 @@ pub async fn answer(headers: &HeaderMap, custom: Arc<DescribedKinds>) -> Result<
     let made = custom.v2[form as usize].get_or_try_init(|| async {
         let turn = GENERATING.acquire().await.map_err(Status::internal)?;
         let custom = Arc::clone(&custom);
-        let making = tokio::task::spawn_blocking(move || {
+        let making = base::spawn_blocking(move || {
             let _turn = turn;
             make(form, custom.all())
         });
