@@ -223,7 +223,9 @@ fn weights(pod: &Pod, spec: &PodSpec, requests: &Amounts) -> [(i64, i64); 2] {
     };
     let placed_cpu = if is_named("cpu") { requests.cpu_milli } else { cpu_milli };
     let placed_memory = if is_named("memory") { requests.memory } else { memory };
-    let only_containers = Pod { spec: Some(PodSpec { resources: None, ..spec.clone() }), ..Pod::default() };
+    let (containers, init_containers) = (spec.containers.clone(), spec.init_containers.clone());
+    let spec = PodSpec { containers, init_containers, overhead: spec.overhead.clone(), ..PodSpec::default() };
+    let only_containers = Pod { spec: Some(spec), ..Pod::default() };
     let pending = Amounts::requested_with_defaults(&only_containers, &defaults);
     [(pending.cpu_milli, pending.memory), (placed_cpu, placed_memory)]
 }

@@ -1,7 +1,7 @@
 //! The Kubernetes types that have a view. Each one's deserializer is compiled here, once.
 
 use k8s_openapi::api::{
-    apps, autoscaling, batch, certificates, coordination, core, discovery, networking, node, policy, rbac, storage,
+    apps, autoscaling, batch, certificates, core, discovery, networking, node, policy, rbac, storage,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
@@ -34,7 +34,6 @@ views! {
     autoscaling::v2::HorizontalPodAutoscaler,
     batch::v1::Job,
     certificates::v1::CertificateSigningRequest,
-    coordination::v1::Lease,
     core::v1::ConfigMap,
     core::v1::Endpoints,
     core::v1::Event,

@@ -4,7 +4,7 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod,
-    PodSpec, ReplicationController,
+    PodSpec, PodTemplateSpec, ReplicationController,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use objects::Key;
@@ -27,19 +27,23 @@ fn controller(pod: &Pod) -> Option<&OwnerReference> {
     pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true))
 }
 
-/// The spec in the pod template of a pod's controller, if that is a built-in one.
+/// The node name and the tolerations in the pod template of a pod's controller, if that is a built-in one.
 pub(super) fn template(pod: &Pod, state: &State) -> Option<PodSpec> {
     let (owner, namespace) = (controller(pod)?, pod.metadata.namespace.as_deref()?);
     let get = |resource: &str| {
         state.get(&Key::new(resource, namespace, owner.name.as_str())).filter(|found| *found.meta().uid == *owner.uid)
     };
+    let excerpt = |template: &PodTemplateSpec| {
+        let spec = template.spec.as_ref()?;
+        Some(PodSpec { node_name: spec.node_name.clone(), tolerations: spec.tolerations.clone(), ..PodSpec::default() })
+    };
     match owner.kind.as_str() {
-        "ReplicaSet" => get("replicasets.apps")?.typed::<ReplicaSet>().ok()?.spec.template.clone()?.spec,
-        "StatefulSet" => get("statefulsets.apps")?.typed::<StatefulSet>().ok()?.spec.template.spec.clone(),
-        "Job" => get("jobs.batch")?.typed::<Job>().ok()?.spec.clone()?.template.spec,
-        "ReplicationController" => {
-            get("replicationcontrollers")?.typed::<ReplicationController>().ok()?.spec.clone()?.template?.spec
-        }
+        "ReplicaSet" => excerpt(get("replicasets.apps")?.typed::<ReplicaSet>().ok()?.spec.template.as_ref()?),
+        "StatefulSet" => excerpt(&get("statefulsets.apps")?.typed::<StatefulSet>().ok()?.spec.template),
+        "Job" => excerpt(&get("jobs.batch")?.typed::<Job>().ok()?.spec.as_ref()?.template),
+        "ReplicationController" => excerpt(
+            get("replicationcontrollers")?.typed::<ReplicationController>().ok()?.spec.as_ref()?.template.as_ref()?,
+        ),
         _ => None,
     }
 }

@@ -131,8 +131,13 @@ async fn masters(State(server): State<ServerState>) -> Response {
 }
 
 async fn pods(State(server): State<ServerState>) -> Response {
-    let items: Vec<serde_json::Value> =
-        server.context.pods().iter().filter_map(|pod| serde_json::to_value(pod.as_ref()).ok()).collect();
+    // Through text, as in the data folder, so that a pod's serializer is compiled once.
+    let items: Vec<serde_json::Value> = server
+        .context
+        .pods()
+        .iter()
+        .filter_map(|pod| objects::json::parse(&serde_json::to_vec(pod.as_ref()).ok()?).ok())
+        .collect();
     axum::Json(serde_json::json!({"apiVersion": "v1", "kind": "PodList", "metadata": {}, "items": items}))
         .into_response()
 }
