@@ -158,6 +158,22 @@ async fn refusal_announces_the_end_of_the_connection_if_the_body_is_large_or_mis
 }
 
 #[tokio::test]
+async fn refusal_reaches_a_client_that_sends_a_large_body_before_it_reads() {
+    let served = served_with(Options::default()).await;
+    let body = " ".repeat(3_000_000);
+    let fixed = format!("content-length: {}\r\n\r\n{body}", body.len());
+    let chunked = format!("transfer-encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len());
+    for body in [fixed, chunked] {
+        // The body must not fit into the kernel's buffers.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_send_buffer_size(128 << 10).unwrap();
+        let stream = served.secure(socket.connect(served.address).await.unwrap(), true, false).await;
+        let received = exchange(stream, format!("POST /api/v1/none HTTP/1.1\r\nhost: a\r\n{body}")).await;
+        assert!(received.starts_with("HTTP/1.1 404") && received.contains("connection: close"), "{received}");
+    }
+}
+
+#[tokio::test]
 async fn unfinished_body_gets_504_after_the_request_timeout() {
     let served = served_with(Options { request_deadline: Duration::from_millis(500), ..Options::default() }).await;
     let mut stream = served.dial(true, false).await;
