@@ -30,6 +30,7 @@ use tracing::{debug, error, info, warn};
 use crate::access::limiter::{Limiter, Permit};
 use crate::api::Api;
 use crate::cluster::Cluster;
+use crate::http::linger::Lingering;
 use crate::http::unread_body::UnreadBody;
 use crate::http::{body, reply};
 use crate::options::{NODES_FACTOR, Options};
@@ -203,16 +204,19 @@ async fn connection(
     let head_deadline = api.options.head_deadline;
     let requested = Arc::new(AtomicBool::new(false));
     let idle = idle(Arc::clone(&requested), head_deadline);
+    let has_unread_input = Arc::new(AtomicBool::new(false));
+    let stream = Lingering::new(stream, Arc::clone(&has_unread_input));
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         requested.store(true, Ordering::Relaxed);
         let mut request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
-        let unread = UnreadBody::track(&mut request);
+        let unread = UnreadBody::track(&mut request).map(|unread| (unread, Arc::clone(&has_unread_input)));
         let (api, caller) = (Arc::clone(&api), caller.clone());
         // In a box: HTTP/2 keeps the memory of this future until the response's body ends, for a watch its whole life.
         Box::pin(async move {
             let mut response = answer(api, from, caller, request).await;
-            if let Some(unread) = unread {
-                unread.finish(&mut response).await;
+            if let Some((unread, has_unread_input)) = unread {
+                let is_closing = unread.finish(&mut response).await;
+                has_unread_input.store(is_closing, Ordering::Relaxed);
             }
             Ok::<_, Infallible>(response)
         })

@@ -3,6 +3,7 @@
 pub mod body;
 pub mod compression;
 pub mod document;
+pub mod linger;
 pub mod negotiate;
 pub mod query;
 pub mod reply;

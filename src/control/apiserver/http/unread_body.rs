@@ -1,7 +1,8 @@
 //! HTTP/1 requests that are answered before their body is read, such as those that get 403 or 404.
 //!
 //! hyper then closes the connection without announcing it, and the client's next request fails. So, as in Go's server, a
-//! small body is read and discarded, and otherwise the response has `Connection: close`.
+//! small body is read and discarded, and otherwise the response has `Connection: close` and the connection
+//! lingers (`linger.rs`).
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -41,10 +42,10 @@ impl UnreadBody {
         Some(Self { rest, expects_continue: request.headers().contains_key(EXPECT) })
     }
 
-    /// Discards the rest of the body, or announces in the response that the connection ends.
-    pub async fn finish<B>(mut self, response: &mut Response<B>) {
+    /// Discards the rest of the body, or announces in the response that the connection ends. Returns whether it ends.
+    pub async fn finish<B>(mut self, response: &mut Response<B>) -> bool {
         if response.status().is_informational() {
-            return;
+            return false;
         }
         let is_complete = match self.rest.try_recv() {
             Err(TryRecvError::Closed) => true,
@@ -55,6 +56,7 @@ impl UnreadBody {
         if !is_complete {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        !is_complete
     }
 }
 
@@ -121,7 +123,7 @@ mod tests {
             if is_read {
                 request.body_mut().frame().await.unwrap().unwrap();
             }
-            unread.finish(&mut response).await;
+            assert_eq!(unread.finish(&mut response).await, !is_read);
             assert_eq!(response.headers().contains_key(CONNECTION), !is_read);
         }
     }
