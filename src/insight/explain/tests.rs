@@ -171,6 +171,22 @@ fn started_job_that_ignores_failures_is_waiting_and_not_stuck() {
 }
 
 #[test]
+fn job_without_pods_is_stuck_once_its_status_is_older_than_the_longest_back_off() {
+    let recently = "2026-01-01T00:50:00Z";
+    for (changed, expected) in
+        [(recently, (Cause::Starting, Severity::Notice)), (LONG_AGO, (Cause::Unknown, Severity::Problem))]
+    {
+        for failed in [0, 1] {
+            let spec = json!({"podFailurePolicy": {"rules": [{"action": "Ignore"}]}});
+            let status = json!({"startTime": LONG_AGO, "failed": failed});
+            let mut job = object("batch/v1", "Job", "j", None, json!({"spec": spec, "status": status}));
+            job["metadata"]["managedFields"] = json!([{"time": recently}, {"subresource": "status", "time": changed}]);
+            assert_eq!(causes(&report([job], Some("job/j"))), [expected], "{changed} {failed}");
+        }
+    }
+}
+
+#[test]
 fn resolved_failures_are_not_reported() {
     let exit = json!({"terminated": {"exitCode": 1, "finishedAt": LONG_AGO}});
     let container =
