@@ -1,5 +1,6 @@
 //! Workloads that lack pods, are paused or suspended, or have given up.
 
+use jiff::Timestamp;
 use objects::pod_phase;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,6 +16,8 @@ use crate::text::counted;
 
 /// The events of a controller's attempts to create a dependent.
 const CREATIONS: [&str; 2] = ["FailedCreate", "SuccessfulCreate"];
+/// The Job controller's longest back-off.
+const BACKOFF_SECONDS_MAX: i64 = 600;
 
 pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
     let (workload, name) = (summaries::of::<Workload>(stored), view.name(&stored.key));
@@ -142,7 +145,7 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
     if let Some(message) = recorded.or_else(tried) {
         return admission::refusal(view, &owner, message.trim_start_matches("Error creating: "));
     }
-    if is_job && pods.is_empty() && may_back_off(workload) {
+    if is_job && pods.is_empty() && may_back_off(view, stored, workload) {
         let message = format!("{owner} replaces a failed or deleted pod after a back-off of up to 10 minutes.");
         return Cause::Starting.notice(message).into();
     }
@@ -158,9 +161,19 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
 }
 
 /// Whether a Job may be in a back-off. A failure that its policy ignores causes one too, but is not in its status.
-fn may_back_off(job: &Workload) -> bool {
+fn may_back_off(view: &Inspector<'_>, stored: &Stored, job: &Workload) -> bool {
     let ignores_failures = job.spec.pod_failure_policy.rules.iter().any(|rule| rule.action == "Ignore");
-    job.status.failed > 0 || (ignores_failures && job.status.start_time.is_some())
+    let may_have_failed = job.status.failed > 0 || (ignores_failures && job.status.start_time.is_some());
+    // The end of a pod changes the counts of ready or terminating pods, even if its failure is ignored.
+    may_have_failed && view.seconds_since(last_status_change(stored)) <= BACKOFF_SECONDS_MAX + PATIENCE_SECONDS
+}
+
+/// When an object's status last changed, if its managed fields record that.
+fn last_status_change(stored: &Stored) -> Option<Timestamp> {
+    let object = stored.to_value().ok()?;
+    let entries = object["metadata"]["managedFields"].as_array()?;
+    let of_status = entries.iter().filter(|entry| entry["subresource"] == "status");
+    of_status.filter_map(|entry| entry["time"].as_str()?.parse::<Timestamp>().ok()).max()
 }
 
 /// A dry run of a pod from the workload's template.
