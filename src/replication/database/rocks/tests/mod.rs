@@ -1,5 +1,6 @@
 //! Damage to real files of RocksDB, case by case: the folder is refused and unchanged, or it holds the expected writes.
 
+mod checksums;
 mod template;
 
 use std::fs;
