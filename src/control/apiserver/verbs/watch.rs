@@ -324,13 +324,10 @@ impl Feed {
                 return;
             }
         };
-        if events.len() > 1 && self.form == Form::Object && self.kind.is_served_as_stored() {
-            let selected = events.iter().filter(|event| self.selection.matches(&event.current));
-            out.reserve(selected.map(|event| line_bytes(&event.current)).sum());
-        }
         if !conversion::is_needed(&self.kind) {
-            for event in &events {
-                self.write_event(out, event.kind, &event.current, event.previous.as_ref());
+            match events.as_slice() {
+                [event] => self.write_event(out, event.kind, &event.current, event.previous.as_ref()),
+                events => self.write_batch(out, events),
             }
             return;
         }
@@ -348,15 +345,30 @@ impl Feed {
 
     /// Writes one change, as the selectors see it.
     fn write_event(&mut self, out: &mut BytesMut, kind: EventKind, current: &Stored, previous: Option<&Arc<Stored>>) {
-        let before = previous.filter(|previous| self.selection.matches(previous));
-        let after = kind != EventKind::Deleted && self.selection.matches(current);
-        match (before, after) {
-            (None, false) => {}
-            (None, true) => self.write_stored(out, "ADDED", current),
-            (Some(_), true) => self.write_stored(out, "MODIFIED", current),
-            (Some(_), false) if kind == EventKind::Deleted => self.write_stored(out, "DELETED", current),
-            // It is no longer selected: its last selected form, at the revision of the change.
-            (Some(previous), false) => self.write_stored(out, "DELETED", &previous.at(current.revision)),
+        if let Some(line) = Line::of(&self.selection, kind, current, previous) {
+            self.write_line(out, line);
+        }
+    }
+
+    /// Writes several changes, with space reserved for all of them where their size is known.
+    fn write_batch(&mut self, out: &mut BytesMut, events: &[Arc<Event>]) {
+        let lines: Vec<Line<'_>> = events
+            .iter()
+            .filter_map(|event| Line::of(&self.selection, event.kind, &event.current, event.previous.as_ref()))
+            .collect();
+        if self.form == Form::Object && self.kind.is_served_as_stored() {
+            out.reserve(lines.iter().map(|line| line_bytes(line.stored)).sum());
+        }
+        for line in lines {
+            self.write_line(out, line);
+        }
+    }
+
+    fn write_line(&mut self, out: &mut BytesMut, line: Line<'_>) {
+        if line.revision == line.stored.revision {
+            self.write_stored(out, line.ty, line.stored);
+        } else {
+            self.write_stored(out, line.ty, &line.stored.at(line.revision));
         }
     }
 
@@ -413,6 +425,36 @@ impl Feed {
     }
 }
 
+/// A change as a watch reports it.
+struct Line<'a> {
+    ty: &'static str,
+    stored: &'a Stored,
+    /// The revision of the change.
+    revision: Revision,
+}
+
+impl<'a> Line<'a> {
+    /// `None` if the object is selected neither before nor after the change.
+    fn of(
+        selection: &Selection,
+        kind: EventKind,
+        current: &'a Stored,
+        previous: Option<&'a Arc<Stored>>,
+    ) -> Option<Self> {
+        let before = previous.filter(|previous| selection.matches(previous));
+        let after = kind != EventKind::Deleted && selection.matches(current);
+        let (ty, stored) = match (before, after) {
+            (None, false) => return None,
+            (None, true) => ("ADDED", current),
+            (Some(_), true) => ("MODIFIED", current),
+            (Some(_), false) if kind == EventKind::Deleted => ("DELETED", current),
+            // It is no longer selected: its last selected form.
+            (Some(previous), false) => ("DELETED", &**previous),
+        };
+        Some(Self { ty, stored, revision: current.revision })
+    }
+}
+
 /// Enough space for the line of an object that is sent as it is stored.
 fn line_bytes(stored: &Stored) -> usize {
     stored.object.bytes().len() + LINE_OVERHEAD_BYTES
@@ -456,6 +498,32 @@ mod tests {
         }
         let bytes = size_of_made(frames);
         assert!(bytes <= 4096, "{bytes} bytes for each of thousands");
+    }
+
+    #[test]
+    fn line_of_a_change_depends_on_the_selection_before_and_after_it() {
+        let kind = objects::kind::by_kind("v1", "ConfigMap").unwrap();
+        let target = Target { kind: Arc::clone(kind), namespace: String::new(), name: None, subresource: None };
+        let selection = Selection::parse(&target, &Query::parse(Some("labelSelector=on")).unwrap()).unwrap();
+        let stored = |label: &str, revision: u64| {
+            let metadata = json!({"name": "a", "namespace": "n", "uid": "a", "labels": {label: "x"}});
+            let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+            let object = Arc::new(objects::Object::new(kind, &value).unwrap());
+            Arc::new(Stored::new(Key::new(kind.resource(), "n", "a"), object, Revision(1), Revision(revision)))
+        };
+        for (change, before, after, expected) in [
+            (EventKind::Updated, "off", "off", None),
+            (EventKind::Updated, "off", "on", Some(("ADDED", 2, 2))),
+            (EventKind::Updated, "on", "on", Some(("MODIFIED", 2, 2))),
+            (EventKind::Updated, "on", "off", Some(("DELETED", 1, 2))),
+            (EventKind::Deleted, "on", "on", Some(("DELETED", 2, 2))),
+            (EventKind::Deleted, "off", "on", None),
+        ] {
+            let (previous, current) = (stored(before, 1), stored(after, 2));
+            let line = Line::of(&selection, change, &current, Some(&previous));
+            let found = line.map(|line| (line.ty, line.stored.revision.0, line.revision.0));
+            assert_eq!(found, expected, "{change:?} {before} {after}");
+        }
     }
 
     #[test]
