@@ -191,3 +191,30 @@ impl Page {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use registry::Target;
+
+    use super::*;
+    use crate::http::query::Query;
+
+    #[test]
+    fn empty_list_does_not_reserve_a_whole_chunk() {
+        let kind = objects::kind::by_kind("v1", "ConfigMap").unwrap();
+        let target = Target { kind: Arc::clone(kind), namespace: String::new(), name: None, subresource: None };
+        let selection = Selection::parse(&target, &Query::parse(None).unwrap()).unwrap();
+        let page = Page {
+            kind: target.kind,
+            selection,
+            state: State::default(),
+            converted: None,
+            form: Form::Object,
+            include: Include::Metadata,
+        };
+        let start = Position { unsent: page.head(&Value::Null).into(), ..Position::default() };
+        let (list, next) = page.render(start, usize::MAX).unwrap();
+        assert!(list.ends_with(b"[]}") && next.is_none());
+        assert!(list.try_into_mut().unwrap().capacity() < 1024);
+    }
+}
