@@ -24,6 +24,10 @@ use crate::http::reply::{self, Response};
 const FRAME_BYTES: usize = 16 * 1024;
 /// Size at which a chunk is full; the object that reaches it is the last.
 const CHUNK_BYTES: usize = 4 * FRAME_BYTES;
+/// Space for a full chunk with its last object, unless that is unusually large.
+const BUFFER_BYTES: usize = CHUNK_BYTES + FRAME_BYTES;
+/// What follows the last object of a list.
+const TAIL: &[u8] = b"]}";
 
 /// A page of a collection at one revision, in one form.
 pub struct Page {
@@ -147,8 +151,9 @@ impl Page {
     }
 
     fn render(&self, position: Position, limit: usize) -> Result<(Bytes, Option<Position>), Status> {
-        // With space for the last object, unless it is unusually large.
-        let mut out = BytesMut::with_capacity(CHUNK_BYTES + FRAME_BYTES);
+        // Many lists have one object or none, so the whole buffer is reserved only from the second one on.
+        let capacity = if position.before == 0 { position.unsent.len() + TAIL.len() } else { BUFFER_BYTES };
+        let mut out = BytesMut::with_capacity(capacity);
         out.put_slice(&position.unsent);
         let objects: Box<dyn Iterator<Item = &Arc<Stored>> + '_> = match &self.converted {
             Some(converted) => Box::new(converted.iter().skip(position.before)),
@@ -170,12 +175,13 @@ impl Page {
                 continue;
             }
             if before > 0 {
+                out.reserve(BUFFER_BYTES - out.len());
                 out.put_u8(b',');
             }
             self.put(stored, &mut out)?;
             before += 1;
         }
-        out.put_slice(b"]}");
+        out.put_slice(TAIL);
         Ok((out.freeze(), None))
     }
 
