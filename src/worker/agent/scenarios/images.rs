@@ -125,3 +125,23 @@ async fn image_of_a_failed_pull_with_credentials_stays_private_unless_the_pull_r
         agent.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pulls_of_one_tag_do_not_overlap() {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let mut pulls = sim.intercept_pulls();
+    put_pod_with_credentials(&cluster);
+    let mut stranger = pod(server());
+    stranger["metadata"] = json!({"name": "q", "namespace": "ns", "uid": "q"});
+    stranger["spec"]["containers"][0]["imagePullPolicy"] = json!("Always");
+    cluster.put("/api/v1/namespaces/ns/pods/q", stranger);
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    let first = next_pull(&mut pulls).await;
+    assert!(tokio::time::timeout(Duration::from_millis(500), pulls.recv()).await.is_err(), "a concurrent pull");
+    first.send((None, Ok(()))).unwrap();
+    next_pull(&mut pulls).await.send((None, Ok(()))).unwrap();
+    drop(pulls);
+    ready(&cluster).await;
+    agent.stop().await;
+}
