@@ -7,6 +7,7 @@ mod logins;
 mod progress;
 mod pull;
 mod state;
+mod tag_locks;
 mod under_way;
 
 pub(crate) use digest::image_ref;

@@ -199,6 +199,9 @@ impl Puller<'_> {
     /// Pulls the image with each login in turn, and without one where there is none for it. `before` is the image that has its name
     /// so far.
     async fn pull(&self, logins: &[Login], before: Option<&Image>) -> Result<Provided, ImageError> {
+        let Some(_tag) = self.unless_needless(self.context.images.tag_locks.acquire(self.reference)).await else {
+            return Ok(Provided::Cancelled);
+        };
         let Some(Ok(_permit)) = self.unless_needless(self.context.images.permits.acquire()).await else {
             return Ok(Provided::Cancelled);
         };

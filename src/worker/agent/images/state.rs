@@ -1,5 +1,6 @@
 //! What the pulls of a node share.
 
+use super::tag_locks::TagLocks;
 use super::under_way::PrivatePulls;
 use crate::data_folder::{OwnImages, PrivatePull, PulledImages};
 use crate::limits::PULLS_PARALLEL;
@@ -20,6 +21,8 @@ pub(crate) struct Images {
     pub(super) private_pulls: PrivatePulls,
     /// Those that the end of the last agent interrupted, until their images are recorded.
     pub(super) interrupted: tokio::sync::Mutex<Vec<PrivatePull>>,
+    /// Acquired before a permit, so that pulls that wait for one tag do not block others.
+    pub(super) tag_locks: TagLocks,
     /// Permits for pulling.
     pub(super) permits: Semaphore,
 }
@@ -34,6 +37,7 @@ impl Images {
             saved: tokio::sync::Mutex::new(saved),
             private_pulls: PrivatePulls::default(),
             interrupted: tokio::sync::Mutex::new(interrupted),
+            tag_locks: TagLocks::default(),
             permits: Semaphore::new(PULLS_PARALLEL),
         }
     }

@@ -37,7 +37,7 @@ impl PrivatePulls {
                 // The engine stores an image before its names.
                 image.digests.is_empty() || image.digests.iter().any(|digest| repository(digest) == pulled)
             } else {
-                repository(reference) == pulled && tag(reference) == tag(&pull.reference)
+                is_same_tag(reference, &pull.reference)
             }
         })
     }
@@ -45,6 +45,11 @@ impl PrivatePulls {
     fn lock(&self) -> MutexGuard<'_, Vec<PrivatePull>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether two references have the same repository and tag, in any spelling.
+pub(super) fn is_same_tag(one: &str, other: &str) -> bool {
+    repository(one) == repository(other) && tag(one) == tag(other)
 }
 
 fn tag(reference: &str) -> &str {
