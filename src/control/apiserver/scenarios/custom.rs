@@ -232,6 +232,31 @@ async fn status_and_scale_are_separate_subresources() {
 }
 
 #[tokio::test]
+async fn scale_refuses_version_zero_and_checks_the_version_before_the_replicas() {
+    let world = World::new().await;
+    world.define(&crontabs()).await;
+    world.post(V1, &crontab("a", json!({"cron": "x"}))).await.expect(201);
+    let path = format!("{V1}/a/scale");
+    for (version, replicas, code) in [("0", 2, 422), ("1", -1, 409), ("", -1, 422), ("", 2, 200)] {
+        let scale = json!({"metadata": {"name": "a", "resourceVersion": version}, "spec": {"replicas": replicas}});
+        world.put(&path, &scale).await.expect(code);
+        world.patch(&path, "merge-patch", &scale).await.expect(code);
+    }
+}
+
+#[tokio::test]
+async fn unsupported_patch_type_is_reported_before_a_misplaced_force() {
+    let world = World::new().await;
+    world.define(&crontabs()).await;
+    world.post(V1, &crontab("a", json!({"cron": "x"}))).await.expect(201);
+    for below in ["", "/status", "/scale"] {
+        let path = format!("{V1}/a{below}?force=true");
+        world.patch(&path, "strategic-merge-patch", &json!({})).await.expect(415);
+        world.patch(&path, "merge-patch", &json!({})).await.expect(422);
+    }
+}
+
+#[tokio::test]
 async fn field_ownership_follows_the_schema() {
     let world = World::new().await;
     world.define(&crontabs()).await;

@@ -92,6 +92,27 @@ async fn dry_run_returns_the_normal_result_and_stores_nothing() {
 }
 
 #[tokio::test]
+async fn dry_run_of_a_creation_returns_the_resource_version_of_the_request() {
+    let world = World::new().await;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/d/leases";
+    let path = format!("{leases}/a?dryRun=All&fieldManager=ann");
+    for (given, returned) in [("", None), ("0", Some("0")), ("7", Some("7"))] {
+        let metadata = json!({"name": "a", "resourceVersion": given});
+        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata});
+        for (verb, answer) in [
+            ("create", world.post(&format!("{leases}?dryRun=All"), &lease).await),
+            ("update", world.put(&path, &lease).await),
+            ("apply", world.patch(&path, "apply-patch", &lease).await),
+        ] {
+            assert_eq!(answer.expect(201)["metadata"]["resourceVersion"].as_str(), returned, "{verb}");
+        }
+    }
+    world.get(&format!("{leases}/a")).await.expect(404);
+    let stored = world.post(leases, &json!({"metadata": {"name": "a", "resourceVersion": "0"}})).await.expect(201);
+    assert!(revision(&stored) > 0);
+}
+
+#[tokio::test]
 async fn a_write_that_changes_nothing_keeps_its_revision() {
     let world = World::new().await;
     let made = world.post(DEPLOYMENTS, &deployment("x", 2)).await.expect(201);
