@@ -52,10 +52,6 @@ def diverging_fields(kind: Kind, request: Request, current: Json) -> Iterator[st
         written(request, "rules") == [] or '"remove", "path": "/rules/0"' in json.dumps(request.body)
     ):
         yield from ("rules", OWNERS)
-    # A dry run of a creation echoes the request's version in Kubernetes. A POST may only have version 0.
-    version = written(request, "metadata/resourceVersion")
-    if not current and "dryRun" in request.query and (version == "0" if request.method == "POST" else version):
-        yield "metadata/resourceVersion"
     if request.method == "POST":
         return
     # Barque allocates no node port in the write that removes the last finalizer, and so the Service.
@@ -261,9 +257,9 @@ def is_tolerated_outcome(kind: Kind, request: Request, current: Json, kubernetes
         return kubernetes.get("error") == "failed to create typed patch object"
     if barque["code"] != 400:
         return False
-    # Kubernetes finds this one only when it stores the object: after validation, and not in a dry run.
+    # Kubernetes finds this one only when it stores the object, after validation.
     if request.method == "POST" and request.body["metadata"].get("resourceVersion", "") not in ("", "0"):
-        return kubernetes["code"] in (422, 500) or "dryRun" in request.query
+        return kubernetes["code"] in (422, 500) and "dryRun" not in request.query
     # An applied configuration with invalid base64.
     if kubernetes.get("error") == "failed to convert new object":
         return kind.kind in ("ConfigMap", "Secret")

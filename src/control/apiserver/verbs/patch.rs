@@ -10,6 +10,7 @@ use objects::{Cause, Kind, Status, lifecycle, patch};
 use serde_json::Value;
 use state::Stored;
 
+use super::create::create_and_reply;
 use super::{update, write_options};
 use crate::context::RequestContext;
 use crate::errors::invalid_option;
@@ -214,8 +215,7 @@ async fn create_by_apply(
     }
     target.check_name(&made)?;
     made["metadata"]["name"] = Value::String(target.name.clone().unwrap_or_default());
-    let stored = registry::create(context, target, options, made, false).await?;
-    Ok(reply::warn(context.reply(&target.kind, 201, &stored)?, &warnings))
+    Ok(reply::warn(create_and_reply(context, target, options, made, false).await?, &warnings))
 }
 
 /// Checks the types of the result, and handles unknown and repeated fields.

@@ -1,11 +1,10 @@
 //! UPDATE: PUT of a whole object, of its status, or of a namespace's finalizers.
 
-use std::sync::Arc;
-
 use objects::{Cause, Status, lifecycle};
 use serde_json::{Value, json};
 use state::Stored;
 
+use super::create::create_and_reply;
 use super::write_options;
 use crate::context::RequestContext;
 use crate::errors;
@@ -38,10 +37,7 @@ pub async fn update(context: &RequestContext, target: &Target, bytes: &[u8]) -> 
                 match create(context, target, &options, new).await {
                     // Another request created it meanwhile, so it can be updated.
                     Err(status) if status.reason == "AlreadyExists" => continue,
-                    created => {
-                        let created = created?;
-                        return Ok(reply::warn(context.reply(&target.kind, 201, &created)?, &warnings));
-                    }
+                    created => return Ok(reply::warn(created?, &warnings)),
                 }
             }
             outcome => outcome?,
@@ -71,15 +67,14 @@ async fn create(
     target: &Target,
     options: &WriteOptions,
     mut value: Value,
-) -> Result<Arc<Stored>, Status> {
+) -> Result<Response, Status> {
     let (kind, name) = (&target.kind, target.name.as_deref().unwrap_or_default());
     // A body with a uid is a conflict: the holder of a lease must learn that it was deleted, and not get a new one.
     let missing = json!({"metadata": {"name": name, "namespace": target.namespace}});
     lifecycle::check_same_object(kind, &missing, &value)?;
     context.authorize_creation(target).await?;
-    registry::forget_revision(&mut value);
     value["metadata"]["name"] = name.into();
-    registry::create(context, target, options, value, true).await
+    create_and_reply(context, target, options, value, true).await
 }
 
 /// Checks the resource version of an update or of a patched object.
