@@ -106,11 +106,9 @@ def is_avoided(kind: Kind, request: Request, current: Json) -> bool:
 
 
 def avoided_custom_scales(request: Request) -> Iterator[object]:
-    # In Kubernetes an apply gets 500, and a patch ignores the uid and needs a version. Barque treats the Scale like
-    # that of a built-in kind.
+    # In Kubernetes an apply gets 500, and a patch ignores the uid. Barque treats both as for a built-in kind.
     yield request.content_type == APPLY_PATCH
-    if request.method == "PATCH":
-        yield written(request, "metadata/uid") == OTHER_UID or written(request, "metadata/resourceVersion") in ("", "0")
+    yield request.method == "PATCH" and written(request, "metadata/uid") == OTHER_UID
 
 
 def avoided_writes(kind: Kind, request: Request, current: Json) -> Iterator[object]:

@@ -15,7 +15,7 @@ use crate::http::body;
 use crate::http::negotiate::Form;
 use crate::http::reply::{self, Response};
 use crate::verbs::patch::{Patch, decoded};
-use crate::verbs::{revision, write_options};
+use crate::verbs::{revision, update, write_options};
 use registry::Target;
 use registry::scale::{self, MESSAGE};
 use registry::{Attempts, Replacement, WriteOptions, Written, admission};
@@ -35,8 +35,7 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
     }
     let options = write_options::parse(context, if verb == Verb::Patch { "PatchOptions" } else { "UpdateOptions" })?;
     let (change, odd) = if verb == Verb::Patch {
-        let (patch, odd) = Patch::read(context, bytes)?;
-        patch.check_kind(&target.kind)?;
+        let (patch, odd) = Patch::read(context, &target.kind, bytes)?;
         patch.check_manager(&options)?;
         (Change::Patch(patch), odd)
     } else {
@@ -63,7 +62,7 @@ pub async fn answer(context: &RequestContext, target: &Target, verb: Verb, bytes
         }
         let mut after = changed.clone();
         admission::update_subresource(context, target, MESSAGE, &before, &mut after, options.dry_run).await?;
-        let replicas = check(&target.kind, &old, &after)?;
+        let replicas = check(target, &old, &after)?;
         if registry::revision_in(&after)?.is_some_and(|given| given != old.revision.0) {
             return Err(errors::modified(&old.key));
         }
@@ -113,12 +112,16 @@ impl Change {
     }
 }
 
-fn check(kind: &Kind, old: &Stored, scale: &Value) -> Result<i64, Status> {
-    let name = &old.key.name;
+fn check(target: &Target, old: &Stored, scale: &Value) -> Result<i64, Status> {
+    let (kind, name) = (&target.kind, &old.key.name);
     let uid = scale["metadata"]["uid"].as_str().unwrap_or("");
     if !uid.is_empty() && *uid != *old.meta().uid {
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", old.meta().uid);
         return Err(Status::conflict(&kind.group, &kind.plural, name, why));
+    }
+    // As upstream, a version becomes that of the custom resource, where `0` is invalid, and is checked first.
+    if kind.custom.is_some() && scale["metadata"]["resourceVersion"].as_str().is_some_and(|given| !given.is_empty()) {
+        update::check_version(target, old, registry::revision_in(scale)?)?;
     }
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
     if replicas < 0 {

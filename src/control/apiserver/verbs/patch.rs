@@ -39,14 +39,20 @@ impl Patch {
     /// Reads a patch by its content type, with warnings about repeated fields.
     ///
     /// # Errors
-    /// 415 for other content types, 400 for bodies that do not decode, 422 for `force` outside of apply.
-    pub fn read(context: &RequestContext, bytes: &[u8]) -> Result<(Self, Vec<Warning>), Status> {
+    /// 415 for unsupported content types, 400 for bodies that do not decode, 422 for `force` outside of apply.
+    pub fn read(context: &RequestContext, kind: &Kind, bytes: &[u8]) -> Result<(Self, Vec<Warning>), Status> {
         let force = context.query.flag("force")?;
         let parsed = || {
             canonical::parse(bytes)
                 .map_err(|reason| Status::bad_request(format!("failed to decode the patch: {reason}")))
         };
         let media = body::media_type(&context.headers);
+        // The schemas of custom resources have no merge keys.
+        if media == "application/strategic-merge-patch+json" && kind.custom.is_some() {
+            return Err(body::unsupported(
+                "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml",
+            ));
+        }
         if media != "application/apply-patch+yaml" && force.is_some() {
             let message = "Forbidden: may not be specified for non-apply patch".to_owned();
             return Err(invalid_option("PatchOptions", "force", "FieldValueForbidden", message));
@@ -63,19 +69,6 @@ impl Patch {
                 "application/json-patch+json, application/merge-patch+json, application/strategic-merge-patch+json, \
                  application/apply-patch+yaml",
             )),
-        }
-    }
-
-    /// Refuses strategic merge patches of custom resources, whose schemas have no merge keys.
-    ///
-    /// # Errors
-    /// 415.
-    pub fn check_kind(&self, kind: &Kind) -> Result<(), Status> {
-        match self {
-            Self::Strategic(_) if kind.custom.is_some() => Err(body::unsupported(
-                "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml",
-            )),
-            _ => Ok(()),
         }
     }
 
@@ -111,8 +104,7 @@ impl Patch {
 /// results.
 pub async fn patch(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
     let options = write_options::parse(context, "PatchOptions")?;
-    let (patch, odd) = Patch::read(context, bytes)?;
-    patch.check_kind(&target.kind)?;
+    let (patch, odd) = Patch::read(context, &target.kind, bytes)?;
     patch.check_manager(&options)?;
     let applies = matches!(patch, Patch::Apply(..));
     let kind: &Kind = &target.kind;
