@@ -12,7 +12,7 @@ from .case import Case, Step
 from .generate import merged
 from .kinds import GROUP, widget_definition
 from .observe import differences
-from .tolerated import expected_outcome, is_tolerated_outcome, without_tolerated
+from .tolerated import expected_outcome, is_tolerated_outcome, prunes_status, with_pruned_status, without_tolerated
 
 RECORDED_SEEDS = range(100)
 THREADS = 4
@@ -46,6 +46,8 @@ def step_differences(case: Case, step: Step, outcome: Json, returned: Json, stor
         expected, actual = (without_tolerated(case.kind, value, diverging) for value in (expected, actual))
         return [] if expected == actual else list(differences(expected, actual, name))
 
+    if outcome == {"code": 422, "reason": "Invalid"} and prunes_status(case.kind, step.request, case.current):
+        outcome, returned = {"code": 200}, with_pruned_status(step.request, stored)
     changed = [] if "dryRun" in step.request.query else step.diverging
     found = []
     if not is_tolerated_outcome(case.kind, step.request, case.current, outcome, step.outcome):

@@ -8,7 +8,7 @@ from typing import Any
 
 from api import APPLY_PATCH, STRATEGIC_PATCH, Json
 
-from .generate import OBJECT_BYTES_MAX, ODD_GENERATION, OTHER_UID, Request
+from .generate import OBJECT_BYTES_MAX, ODD_GENERATION, OTHER_UID, Request, merged
 from .kinds import CLUSTER_ROLE, DAEMON_SET, NETWORK_POLICY, POD, SECRET, SERVICE, WIDGET, Kind
 
 MERGE_KEYS = ("containerPort", "port", "name", "type")
@@ -143,15 +143,28 @@ def avoided_applies(kind: Kind, request: Request, current: Json) -> Iterator[obj
     # (https://github.com/kubernetes-sigs/structured-merge-diff/issues/305). Barque accepts the apply.
     yield applies_emptied(request, current)
     own, part = last_applied(request, current), request.subresource or "spec"
-    if part == "status" and owned_in(own, part) and written(request, part) is None:
-        # Likewise if other managers keep the status, but none of its fields.
-        kept = [one["fieldsV1"].get("f:status") for one in entries(current) if one is not own and "fieldsV1" in one]
-        yield {} in kept and not any(kept)
     for field, content in owned_in(own, part).items():
         if content and written(request, f"{part}/{field[2:]}") is None:
             for other in (owned_in(one, part).get(field) for one in entries(current) if one is not own):
                 # Likewise if another manager keeps the field, but none of its elements.
                 yield other is not None and all(inner and "." not in inner for inner in other.values())
+
+
+def prunes_status(kind: Kind, request: Request, current: Json) -> bool:
+    """Whether a valid apply gives up the last fields of a status that others keep. It is sent as a dry run."""
+    if kind is not WIDGET or request.content_type != APPLY_PATCH or request.subresource != "status":
+        return False
+    if "status" in request.body or written(request, "metadata/resourceVersion") in ("", "0"):
+        return False
+    own = last_applied(request, current)
+    kept = [value_at(one, "fieldsV1/f:status") for one in entries(current) if one is not own]
+    return bool(owned_in(own, "status")) and {} in kept and not any(kept)
+
+
+def with_pruned_status(request: Request, stored: Json) -> Json:
+    """What Barque returns where Kubernetes prunes the status to null and refuses that; see `avoided_applies`."""
+    entry = f"{request.query['fieldManager']}/Apply/status"
+    return dict(merged(stored, {"status": None, "metadata": {"managedFields": {entry: None}}}))
 
 
 def has_ignored_metadata(kind: Kind, request: Request, current: Json) -> bool:
