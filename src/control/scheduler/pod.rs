@@ -99,15 +99,35 @@ impl Template {
     /// Whether both are equal, apart from their images, in all that [`passes`](crate::filters::passes) and
     /// [`Scorer::score`](crate::scores::Scorer::score) read.
     pub fn has_same_node_demands(&self, other: &Self) -> bool {
-        self.weight == other.weight
-            && self.requests == other.requests
-            && self.host_ports == other.host_ports
-            && self.tolerations == other.tolerations
-            && self.node_selection() == other.node_selection()
+        // Without `..`, so that a new field has to be compared or ignored here.
+        let Self {
+            weight,
+            requests,
+            host_ports,
+            tolerations,
+            node_rules,
+            id: _,
+            namespace: _,
+            labels: _,
+            owner: _,
+            controller: _,
+            priority: _,
+            may_preempt: _,
+            has_other_scheduler: _,
+            is_reservation: _,
+            placed_weight: _,
+            images: _,
+            terms: _,
+        } = self;
+        *weight == other.weight
+            && *requests == other.requests
+            && *host_ports == other.host_ports
+            && *tolerations == other.tolerations
+            && Self::node_selection(node_rules.as_deref()) == Self::node_selection(other.node_rules.as_deref())
     }
 
-    fn node_selection(&self) -> (Option<&BTreeMap<String, String>>, Option<&NodeAffinity>) {
-        let Some(spec) = &self.node_rules else { return (None, None) };
+    fn node_selection(rules: Option<&PodSpec>) -> (Option<&BTreeMap<String, String>>, Option<&NodeAffinity>) {
+        let Some(spec) = rules else { return (None, None) };
         (spec.node_selector.as_ref(), spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref()))
     }
 
