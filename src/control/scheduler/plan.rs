@@ -153,6 +153,11 @@ impl Planner {
         self.evaluations
     }
 
+    #[cfg(test)]
+    pub(crate) fn has_copied_ranking(&self, pod: &PodInfo) -> bool {
+        self.cache.get(&pod.template.id).is_some_and(|cached| cached.ranking.is_copy)
+    }
+
     /// Drops what changes of nodes and namespaces have outdated.
     fn invalidate(&mut self, snapshot: &Snapshot) {
         if self.epoch != snapshot.epoch {

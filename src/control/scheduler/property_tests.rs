@@ -350,6 +350,7 @@ fn incremental_plans_equal_plans_from_scratch() {
 
 #[test]
 fn copied_rankings_choose_the_same_nodes_as_new_rankings() {
+    let mut copied = 0;
     for seed in 0..30 {
         let mut random = Random(seed);
         let (mut snapshot, mut planner) = (Snapshot::default(), Planner::default());
@@ -366,6 +367,7 @@ fn copied_rankings_choose_the_same_nodes_as_new_rankings() {
             let pending = [Arc::new(Templates::default().read(&serde_json::from_value(pod).unwrap()))];
             let expected = Planner::default().plan(&mut snapshot.clone(), &pending, &[]).bindings.pop();
             let found = planner.plan(&mut snapshot, &pending, &[]).bindings.pop();
+            copied += usize::from(found.is_some() && planner.has_copied_ranking(&pending[0]));
             bound.extend(found.clone());
             assert_eq!(found.map(|one| one.node), expected.map(|one| one.node), "seed {seed}, step {step}");
             if !bound.is_empty() && random.one_in(4) {
@@ -374,4 +376,5 @@ fn copied_rankings_choose_the_same_nodes_as_new_rankings() {
             }
         }
     }
+    assert!(copied > 50, "only {copied} pods were bound with a copied ranking");
 }

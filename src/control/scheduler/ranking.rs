@@ -65,6 +65,8 @@ pub(crate) struct Ranking {
     applied: usize,
     /// Buffer for the key of a cell.
     key: Vec<i64>,
+    #[cfg(test)]
+    pub is_copy: bool,
 }
 
 impl Ranking {
@@ -87,6 +89,8 @@ impl Ranking {
             position: snapshot.log_position(),
             applied: 0,
             key: Vec::new(),
+            #[cfg(test)]
+            is_copy: false,
         };
         let similar = others.iter().filter(|other| {
             let template = other.counts.template();
@@ -106,6 +110,10 @@ impl Ranking {
             ranking.applied = other.applied + outdated.len();
             for node in outdated {
                 ranking.refresh(node, pod, snapshot, scorer);
+            }
+            #[cfg(test)]
+            {
+                ranking.is_copy = true;
             }
             return ranking;
         }
