@@ -196,6 +196,30 @@ mod tests {
         assert_eq!(store.current().list(&"events".into()).count() as u64, number);
     }
 
+    #[tokio::test]
+    async fn events_of_one_object_are_written_in_the_order_of_their_last_occurrence() {
+        let (store, direct) = store::testing::DirectProposer::start();
+        let kind = kind::by_kind("v1", "Namespace").unwrap();
+        let namespace =
+            serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "uid": "n"}});
+        let object = Arc::new(Object::new(kind, &namespace).unwrap());
+        direct.write(vec![Change::Put { key: Key::new("namespaces", "", "default"), object }]);
+        let (recorder, receiver) = Recorder::to_channel(8);
+        for (name, message) in [("a", "x"), ("b", "x"), ("a", "z"), ("a", "x"), ("a", "y")] {
+            recorder.record(note(name, message));
+        }
+        drop(recorder);
+        write_all(FencedStore::new(store.clone(), direct.lead(1)), receiver).await;
+        let state = store.current();
+        let revisions = [("a", "z", 1), ("a", "x", 2), ("a", "y", 1), ("b", "x", 1)].map(|(name, message, count)| {
+            let key = note(name, message).key();
+            let stored = state.get(&key).unwrap();
+            assert_eq!(stored.to_value().unwrap()["count"].as_i64(), Some(count), "{name} {message}");
+            stored.revision.0
+        });
+        assert!(revisions.is_sorted(), "{revisions:?}");
+    }
+
     #[test]
     fn full_queue_drops_new_events_without_blocking() {
         let (recorder, mut receiver) = Recorder::to_channel(1);
