@@ -44,7 +44,7 @@ impl Regarding {
 }
 
 /// A note about an object, from which an Event object is made.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Note {
     /// Which object.
     pub regarding: Regarding,

@@ -1,10 +1,10 @@
 //! Recorder and writer of notes: a bounded queue, whose notes one task writes in batches.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use base::{Backoff, Stopping, task};
-use objects::{Key, Object, kind};
+use objects::{CompactSort, Key, Object, kind};
 use state::{Change, Precondition, Refusal, State};
 use std::time::Duration;
 use store::FencedStore;
@@ -62,13 +62,14 @@ impl Recorder {
 
 async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
     let mut spam = SpamFilter::default();
-    let mut batch = Vec::new();
+    let mut batch: Vec<Note> = Vec::new();
     while receiver.recv_many(&mut batch, IN_FLIGHT_MAX).await > 0 {
         let now = Instant::now();
-        // Sorted, so that the keys of one transaction are adjacent in the state.
-        let mut by_namespace: HashMap<String, BTreeMap<Note, i64>> = HashMap::new();
+        // So that the keys of one transaction are adjacent in the state. The notes of one object keep their order.
+        batch.compact_sort_by(|left, right| left.regarding.cmp(&right.regarding));
+        let mut by_namespace: HashMap<String, Vec<(Note, i64)>> = HashMap::new();
         for note in batch.drain(..).filter(|note| spam.admit(&note.regarding.uid, note.component, note.warning, now)) {
-            *by_namespace.entry(note.namespace().to_owned()).or_default().entry(note).or_default() += 1;
+            push_counted(by_namespace.entry(note.namespace().to_owned()).or_default(), note);
         }
         let mut writes = JoinSet::new();
         for (namespace, notes) in by_namespace {
@@ -86,6 +87,15 @@ async fn write_all(store: FencedStore, mut receiver: mpsc::Receiver<Note>) {
             tokio::time::sleep_until(now + GATHER).await;
         }
     }
+}
+
+/// Appends a note to notes that are sorted by object. A repeated one is counted and moves to the end, because readers take
+/// the event with the highest revision as the newest.
+fn push_counted(notes: &mut Vec<(Note, i64)>, note: Note) {
+    let mut of_object = (0..notes.len()).rev().take_while(|at| notes[*at].0.regarding == note.regarding);
+    let repeated = of_object.find(|at| notes[*at].0 == note);
+    let times = repeated.map_or(0, |at| notes.remove(at).1);
+    notes.push((note, times + 1));
 }
 
 #[derive(Debug, PartialEq, Eq)]
