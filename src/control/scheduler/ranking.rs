@@ -22,6 +22,7 @@ const CHANGES_MIN: usize = 16;
 
 /// A node in a cell. It is outdated once the node has a newer version.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone)]
 struct Entry {
     rank: Rank,
     node: u32,
