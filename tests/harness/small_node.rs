@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
-use testkit::PATIENCE;
+use testkit::{LoopDisk, PATIENCE};
 
 use crate::fixture::{run, write_config};
 use crate::{Cluster, Error, IMAGE, Shape, Timers};
@@ -37,7 +37,7 @@ impl SmallNode {
     /// Starts it. `config` has further keys of the node's configuration.
     ///
     /// # Errors
-    /// [`Error::Command`] when the disk cannot be mounted or the cluster does not start.
+    /// [`Error::System`] when the disk cannot be mounted; [`Error::Command`] when the cluster does not start.
     pub fn start(binary: &Path, masters: u8, timers: Timers, size: Size, mut config: Value) -> Result<Self, Error> {
         crate::ensure_image()?;
         let number = |text: String| text.trim().parse::<u64>().map_err(|_| Error::Answer(text));
@@ -53,7 +53,7 @@ impl SmallNode {
             "memory": memory.saturating_sub(size.memory_mib << 20).to_string(),
             "pids": pids.saturating_sub(size.pids),
         });
-        let disk = LoopDisk::mount(size.disk_mib)?;
+        let disk = LoopDisk::mount(size.disk_mib).map_err(Error::system("mount a disk image"))?;
         let shape = Shape { masters, nodes: 1, runtime: "docker" };
         let cluster = Cluster::create_below(&disk.point(), binary, shape, timers, |dir| {
             for name in [NODE, "signals"] {
@@ -141,33 +141,5 @@ impl SmallNode {
             let found = self.cluster.kubectl(&["get", "node", NODE, "-o", "jsonpath={.spec.taints[*].key}"])?;
             if found == keys { Ok(Some(())) } else { Err(Error::Answer(found)) }
         })
-    }
-}
-
-/// An ext4 file system in a sparse file.
-#[derive(Debug)]
-struct LoopDisk(tempfile::TempDir);
-
-impl LoopDisk {
-    fn mount(mib: u64) -> Result<Self, Error> {
-        let disk = Self(tempfile::Builder::new().prefix("barque-").tempdir().map_err(Error::system("make a folder"))?);
-        let image = disk.0.path().join("image");
-        let sized = std::fs::File::create(&image).and_then(|file| file.set_len(mib << 20));
-        sized.and_then(|()| std::fs::create_dir(disk.point())).map_err(Error::system("make a disk image"))?;
-        run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
-        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.point()))?;
-        Ok(disk)
-    }
-
-    fn point(&self) -> PathBuf {
-        self.0.path().join("disk")
-    }
-}
-
-impl Drop for LoopDisk {
-    fn drop(&mut self) {
-        if let Err(error) = run(Command::new("umount").arg("--lazy").arg(self.point())) {
-            eprintln!("{error}");
-        }
     }
 }

@@ -21,8 +21,7 @@ use crate::snapshot::Snapshot;
 const CHANGES_MIN: usize = 16;
 
 /// A node in a cell. It is outdated once the node has a newer version.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[derive(Clone)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Clone)]
 struct Entry {
     rank: Rank,
     node: u32,

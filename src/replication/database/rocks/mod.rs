@@ -9,6 +9,7 @@
 
 pub mod copy;
 mod corruption;
+mod direct_io;
 mod format;
 mod listing;
 pub mod lock;
@@ -93,7 +94,7 @@ impl Rocks {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let families =
             Family::all().map(|family| ColumnFamilyDescriptor::new(family.name(), family_options(family, &cache)));
-        let db = DB::open_cf_descriptors(&database_options(), &place, families).map_err(|error| {
+        let db = DB::open_cf_descriptors(&database_options(dir), &place, families).map_err(|error| {
             corruption::name_file(Error::from_rocks(&place, "opening the database", &error), &place)
         })?;
         manifest::record(dir, &place)?;
@@ -212,7 +213,7 @@ fn jittered(limit: usize) -> usize {
     limit / 2 + base::random::below(limit / 2)
 }
 
-fn database_options() -> Options {
+fn database_options(dir: &Path) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -228,6 +229,7 @@ fn database_options() -> Options {
     options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(BACKGROUND_JOBS);
+    options.set_use_direct_io_for_flush_and_compaction(direct_io::is_supported(dir));
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
     options.set_log_level(LogLevel::Warn);

@@ -1,0 +1,55 @@
+//! Large files stay out of the page cache: reading them after they were written reaches the disk.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use nix::sys::stat::{major, minor};
+use testkit::precondition::has_loop_devices;
+use testkit::{LoopDisk, require};
+
+use super::template::open_with_engine;
+use crate::engine::Family;
+use crate::{Batch, Durability, Storage, Table};
+
+const RECORDS: u8 = 12;
+/// Not a multiple of the block size.
+const RECORD_BYTES: usize = 1_000_003;
+
+/// Asserts that `read` takes at least half of the records from the device.
+fn assert_uncached(disk: &LoopDisk, read: impl FnOnce()) {
+    let device = fs::metadata(disk.point()).unwrap().dev();
+    let path = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
+    let sectors = || fs::read_to_string(&path).unwrap().split_whitespace().nth(2).unwrap().parse::<usize>().unwrap();
+    let before = sectors();
+    read();
+    let bytes = (sectors() - before) * super::SECTOR;
+    assert!(bytes >= usize::from(RECORDS) * RECORD_BYTES / 2, "only {bytes} bytes came from the disk");
+}
+
+#[test]
+fn table_files_on_ext4_bypass_the_page_cache_and_open_again() {
+    require!(has_loop_devices(), "root and loop devices");
+    let disk = LoopDisk::mount(512).unwrap();
+    let dir = disk.point().join("data");
+    let rows = || (0..RECORDS).map(|key| (Table::Objects, vec![key], vec![key; RECORD_BYTES]));
+    let (storage, rocks) = open_with_engine(&dir);
+    let mut batch = Batch::new();
+    rows().for_each(|(table, key, value)| batch.put(table, key, value));
+    storage.write(&batch, Durability::Synced).unwrap();
+    rocks.flush(Family::Rows(Table::Objects));
+    assert_uncached(&disk, || assert_eq!(storage.rows().count(), usize::from(RECORDS)));
+    drop((storage, rocks));
+    assert!(Storage::open(&dir).unwrap().rows().map(Result::unwrap).eq(rows()));
+}
+
+#[test]
+fn snapshot_is_checked_from_the_disk_and_stays_out_of_the_page_cache() {
+    require!(has_loop_devices(), "root and loop devices");
+    let disk = LoopDisk::mount(512).unwrap();
+    let storage = Storage::open(&disk.point().join("data")).unwrap();
+    let mut writer = storage.snapshots().create().unwrap();
+    (0..RECORDS).for_each(|byte| writer.write(&vec![byte; RECORD_BYTES]).unwrap());
+    let mut path = writer.finish().unwrap();
+    assert_uncached(&disk, || path = storage.snapshots().commit(&path).unwrap());
+    assert_uncached(&disk, || drop(fs::read(&path).unwrap()));
+}
