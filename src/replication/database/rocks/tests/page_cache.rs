@@ -3,7 +3,9 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use nix::fcntl::posix_fallocate;
 use nix::sys::stat::{major, minor};
+use nix::sys::statvfs::statvfs;
 use testkit::precondition::has_loop_devices;
 use testkit::{LoopDisk, require};
 
@@ -14,6 +16,16 @@ use crate::{Batch, Durability, Storage, Table};
 const RECORDS: u8 = 12;
 /// Not a multiple of the block size.
 const RECORD_BYTES: usize = 1_000_003;
+
+fn rows() -> impl Iterator<Item = (Table, Vec<u8>, Vec<u8>)> {
+    (0..RECORDS).map(|key| (Table::Objects, vec![key], vec![key; RECORD_BYTES]))
+}
+
+fn write_rows(storage: &Storage) {
+    let mut batch = Batch::new();
+    rows().for_each(|(table, key, value)| batch.put(table, key, value));
+    storage.write(&batch, Durability::Synced).unwrap();
+}
 
 /// Asserts that `read` takes at least half of the records from the device.
 fn assert_uncached(disk: &LoopDisk, read: impl FnOnce()) {
@@ -31,14 +43,28 @@ fn table_files_on_ext4_bypass_the_page_cache_and_open_again() {
     require!(has_loop_devices(), "root and loop devices");
     let disk = LoopDisk::mount(512).unwrap();
     let dir = disk.point().join("data");
-    let rows = || (0..RECORDS).map(|key| (Table::Objects, vec![key], vec![key; RECORD_BYTES]));
     let (storage, rocks) = open_with_engine(&dir);
-    let mut batch = Batch::new();
-    rows().for_each(|(table, key, value)| batch.put(table, key, value));
-    storage.write(&batch, Durability::Synced).unwrap();
+    write_rows(&storage);
     rocks.flush(Family::Rows(Table::Objects));
     assert_uncached(&disk, || assert_eq!(storage.rows().count(), usize::from(RECORDS)));
     drop((storage, rocks));
+    assert!(Storage::open(&dir).unwrap().rows().map(Result::unwrap).eq(rows()));
+}
+
+#[test]
+fn direct_flush_that_fills_the_disk_fails_and_loses_no_row() {
+    require!(has_loop_devices(), "root and loop devices");
+    let disk = LoopDisk::mount(512).unwrap();
+    let (dir, filler) = (disk.point().join("data"), disk.point().join("filler"));
+    let (storage, rocks) = open_with_engine(&dir);
+    write_rows(&storage);
+    let space = statvfs(&dir).unwrap();
+    let length = space.blocks_available() * space.fragment_size() - 3 * RECORD_BYTES as u64;
+    posix_fallocate(fs::File::create(&filler).unwrap(), 0, length.try_into().unwrap()).unwrap();
+    let error = rocks.db.flush_cf(rocks.family(Family::Rows(Table::Objects)).unwrap()).unwrap_err();
+    assert!(error.to_string().contains("No space left"), "{error}");
+    drop((storage, rocks));
+    fs::remove_file(filler).unwrap();
     assert!(Storage::open(&dir).unwrap().rows().map(Result::unwrap).eq(rows()));
 }
 
