@@ -73,7 +73,7 @@ class Case:
             if response.code == 429 or response.code > 500 or "timed out" in message:
                 raise ApiError(f"{request.method} {path} failed because the cluster is overloaded: {message}")
             # A controller may undo a write, which leaves only a new version.
-            result = outcome(response) | ({} if self.kind.is_settled else renewed(before, current))
+            result = outcome(response, self.owner["uid"]) | ({} if self.kind.is_settled else renewed(before, current))
             stored = stored if current == before else self._comparable(current)
             returned = stored if returned == current else self._comparable(returned)
             yield Step(request, result, message, returned, stored, diverging)

@@ -54,7 +54,7 @@ def comparable(value: Any, key: str = "") -> Any:
     return value
 
 
-def outcome(response: Response) -> Json:
+def outcome(response: Response, owner_uid: str) -> Json:
     """The status code, and of a Status the reason and the conflicts of an apply. Of messages only how a 500 begins."""
     result: Json = {"code": response.code}
     if response.body.get("kind") == "Status":
@@ -63,7 +63,7 @@ def outcome(response: Response) -> Json:
             result["error"] = response.body["message"].split(" (")[0].split(":")[0]
         causes = response.body.get("details", {}).get("causes", [])
         if conflicts := {cause["field"] for cause in causes if cause.get("reason") == "FieldManagerConflict"}:
-            result["conflicts"] = sorted(conflicts)
+            result["conflicts"] = sorted(field.replace(owner_uid, "@owner@") for field in conflicts)
     return result
 
 
