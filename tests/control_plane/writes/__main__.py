@@ -12,7 +12,15 @@ from .case import Case, Step
 from .generate import merged
 from .kinds import GROUP, widget_definition
 from .observe import differences
-from .tolerated import expected_outcome, is_tolerated_outcome, prunes_status, with_pruned_status, without_tolerated
+from .tolerated import (
+    expected_outcome,
+    is_tolerated_outcome,
+    prunes_binding,
+    prunes_status,
+    with_binding,
+    with_pruned_status,
+    without_tolerated,
+)
 
 RECORDED_SEEDS = range(100)
 THREADS = 4
@@ -48,6 +56,8 @@ def step_differences(case: Case, step: Step, outcome: Json, returned: Json, stor
 
     if outcome == {"code": 422, "reason": "Invalid"} and prunes_status(case.kind, step.request, case.current):
         outcome, returned = {"code": 200}, with_pruned_status(step.request, stored)
+    if returned and "dryRun" in step.request.query and prunes_binding(case.kind, step.request, case.current):
+        returned = with_binding(step.request, case.current, stored, returned)
     changed = [] if "dryRun" in step.request.query else step.diverging
     found = []
     if not is_tolerated_outcome(case.kind, step.request, case.current, outcome, step.outcome):

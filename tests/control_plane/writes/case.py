@@ -14,7 +14,7 @@ from .generate import Generator, Request
 from .kinds import CLAIM, KINDS, NAME, volume_for_claim
 from .limits import request_at_limit
 from .observe import comparable, outcome, renewed
-from .tolerated import diverging_fields, is_avoided, prunes_status
+from .tolerated import diverging_fields, is_avoided, prunes_binding, prunes_status
 
 STEPS = 16
 # How many requests are drawn in search of a last one, after which the clusters may diverge.
@@ -59,7 +59,7 @@ class Case:
             until(volume, lambda: self.api.call("GET", volume)["status"].get("phase") == "Available")
         stored: Json = {}
         for request, diverging in self._requests():
-            if prunes_status(self.kind, request, self.current):
+            if prunes_status(self.kind, request, self.current) or prunes_binding(self.kind, request, self.current):
                 request.query["dryRun"] = "All"
             path = self.collection if request.method == "POST" else self.path
             path += f"/{request.subresource}" if request.subresource else ""

@@ -9,7 +9,7 @@ from typing import Any
 from api import APPLY_PATCH, STRATEGIC_PATCH, Json
 
 from .generate import OBJECT_BYTES_MAX, ODD_GENERATION, OTHER_UID, Request, merged
-from .kinds import CLUSTER_ROLE, DAEMON_SET, NETWORK_POLICY, POD, SECRET, SERVICE, WIDGET, Kind
+from .kinds import CLAIM, CLUSTER_ROLE, DAEMON_SET, NETWORK_POLICY, POD, SECRET, SERVICE, WIDGET, Kind
 
 MERGE_KEYS = ("containerPort", "port", "name", "type")
 USER_METADATA = (
@@ -165,6 +165,21 @@ def with_pruned_status(request: Request, stored: Json) -> Json:
     """What Barque returns where Kubernetes prunes the status to null and refuses that; see `avoided_applies`."""
     entry = f"{request.query['fieldManager']}/Apply/status"
     return dict(merged(stored, {"status": None, "metadata": {"managedFields": {entry: None}}}))
+
+
+def prunes_binding(kind: Kind, request: Request, current: Json) -> bool:
+    """Whether an apply gives up the last owned annotations of a bound claim. It is sent as a dry run."""
+    if kind is not CLAIM or request.content_type != APPLY_PATCH or request.subresource:
+        return False
+    owners = [one for one in entries(current) if "f:annotations" in owned_in(one, "metadata")]
+    return owners == [last_applied(request, current)] and written(request, "metadata/annotations") is None
+
+
+def with_binding(request: Request, current: Json, stored: Json, returned: Json) -> Json:
+    """Kubernetes drops unowned annotations; Barque keeps them (docs/kubernetes.md, "Patches and managed fields")."""
+    released = owned_in(last_applied(request, current), "metadata")["f:annotations"]
+    kept = {key: value for key, value in stored["metadata"]["annotations"].items() if f"f:{key}" not in released}
+    return dict(merged(returned, {"metadata": {"annotations": kept}}))
 
 
 def has_ignored_metadata(kind: Kind, request: Request, current: Json) -> bool:
