@@ -392,6 +392,24 @@ fn annotations_of_a_deployment_count_in_its_generation_also_after_admission() {
 }
 
 #[test]
+fn job_inherits_labels_in_a_status_update_unless_that_deletes_it() {
+    let job = crate::kind::by_kind("batch/v1", "Job").unwrap();
+    let labels = json!({"a": "b"});
+    for (is_terminating, finalizers, inherits) in
+        [(false, json!([]), true), (true, json!(["a.io/b"]), true), (true, json!([]), false)]
+    {
+        let mut old = json!({"metadata": {"name": "a", "labels": labels, "finalizers": ["a.io/b"]},
+            "spec": {"template": {"metadata": {"labels": labels}}}});
+        if is_terminating {
+            old["metadata"]["deletionTimestamp"] = json!(NOW);
+        }
+        let mut new = json!({"metadata": {"name": "a", "finalizers": finalizers}, "status": {}});
+        prepare_client_update(job, &old, &mut new, Some("status")).unwrap();
+        assert_eq!(new["metadata"].get("labels"), inherits.then_some(&labels), "{new}");
+    }
+}
+
+#[test]
 fn job_status_cannot_undo_progress() {
     let job = crate::kind::by_kind("batch/v1", "Job").unwrap();
     let old = json!({"metadata": {"name": "a"}, "status": {"failed": 1, "succeeded": 1, "startTime": NOW,
