@@ -32,7 +32,7 @@ pub(in crate::kinds) static JOB: Declaration = Declaration {
     warn: Some(warn),
     validate_update: Some(validate_update),
     prepare_create: Some(prepare_create),
-    prepare_status_update: Some(|_, new| inherit_labels(values::ensure_object(new))),
+    prepare_status_update: Some(prepare_status_update),
     orphans_dependents: true,
     columns: &[
         NAME,
@@ -56,6 +56,13 @@ fn set_defaults(map: &mut Map<String, Value>) {
     let Some(spec) = object(map.get_mut("spec")) else { return };
     fill_spec(spec);
     inherit_labels(map);
+}
+
+/// Upstream defaults the labels when it reads the job back from storage, so not if the update deletes the job.
+fn prepare_status_update(old: &Value, new: &mut Value) {
+    if old["metadata"]["deletionTimestamp"].is_null() || !values::list(&new["metadata"]["finalizers"]).is_empty() {
+        inherit_labels(values::ensure_object(new));
+    }
 }
 
 /// Gives a job without labels those of its template.
