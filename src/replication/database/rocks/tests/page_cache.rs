@@ -57,12 +57,13 @@ fn direct_flush_that_fills_the_disk_fails_and_loses_no_row() {
     let disk = LoopDisk::mount(512).unwrap();
     let (dir, filler) = (disk.point().join("data"), disk.point().join("filler"));
     let (storage, rocks) = open_with_engine(&dir);
-    write_rows(&storage);
+    // The rows fit once, into the write-ahead log.
     let space = statvfs(&dir).unwrap();
-    let length = space.blocks_available() * space.fragment_size() - 3 * RECORD_BYTES as u64;
+    let length = space.blocks_available() * space.fragment_size() - u64::from(RECORDS + 3) * RECORD_BYTES as u64;
     posix_fallocate(fs::File::create(&filler).unwrap(), 0, length.try_into().unwrap()).unwrap();
+    write_rows(&storage);
     let error = rocks.db.flush_cf(rocks.family(Family::Rows(Table::Objects)).unwrap()).unwrap_err();
-    assert!(error.to_string().contains("No space left"), "{error}");
+    assert!(error.to_string().contains(".sst: No space left"), "{error}");
     drop((storage, rocks));
     fs::remove_file(filler).unwrap();
     assert!(Storage::open(&dir).unwrap().rows().map(Result::unwrap).eq(rows()));
