@@ -96,7 +96,7 @@ def run_case(api: Api, scheduler: Scheduler, case: Json) -> list[object]:
     for action, pod in case["steps"]:
         if action == "schedule":
             if not is_synced:
-                await_assigned_pods(api, scheduler, pod)
+                await_assigned_pods(api, scheduler, action, pod)
             node, scores = schedule(api, scheduler, pod, nodes)
             decisions.append((node, scores))
             if node is None:
@@ -105,6 +105,8 @@ def run_case(api: Api, scheduler: Scheduler, case: Json) -> list[object]:
         elif action == "run":
             api.call("POST", collection(pod), pod)
         elif pod not in unschedulable:
+            # A deletion that closely follows the binding can free the pod's resources despite its grace period.
+            await_assigned_pods(api, scheduler, action, pod)
             api.call("DELETE", path(pod), {"gracePeriodSeconds": 0 if action == "remove" else 3600})
         is_synced = action == "schedule"
     # The scheduler ignores pods whose nodes are gone.
@@ -125,10 +127,10 @@ def schedule(api: Api, scheduler: Scheduler, pod: Json, nodes: list[str]) -> tup
     return nodes.index(entries[-1]["node"]) if "node" in entries[-1] else None, scores
 
 
-def await_assigned_pods(api: Api, scheduler: Scheduler, next_pod: Json) -> None:
+def await_assigned_pods(api: Api, scheduler: Scheduler, action: str, next_pod: Json) -> None:
     """Events of pods with a node are handled in order, so all are done when one more is logged."""
     metadata, spec = next_pod["metadata"], {"nodeName": "absent", "containers": [{"name": "c", "image": "app"}]}
-    marker = manifest("v1", "Pod", f"before-{metadata['name']}", {"namespace": metadata["namespace"]}, spec=spec)
+    marker = manifest("v1", "Pod", f"{action}-{metadata['name']}", {"namespace": metadata["namespace"]}, spec=spec)
     api.call("POST", collection(marker), marker)
     scheduler.log_until(reference(marker), "Add event for scheduled pod")
 
