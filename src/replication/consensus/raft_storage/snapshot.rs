@@ -54,8 +54,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<SnapshotFile, Error> {
     let mut writer = storage.snapshots().create()?;
     writer.write(&codec::encode("the snapshot header", meta)?)?;
+    let mut record = Vec::new();
     for row in state.rows() {
-        writer.write(&codec::encode("a snapshot row", &row?)?)?;
+        record.clear();
+        codec::encode_into("a snapshot row", &row?, &mut record)?;
+        writer.write(&record)?;
     }
     Ok(SnapshotFile::commit(storage.snapshots(), writer.finish()?)?)
 }

@@ -25,6 +25,12 @@ const SMALL_STATE_BYTES: u64 = 32 << 20;
 /// openraft ignores the request for a snapshot while it builds an earlier one.
 const TRIGGER_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
+/// The size of a state, from the bytes of its objects and history. A snapshot writes both. With few objects the history
+/// is not counted: such a cluster may have small disks, and gets the shorter log.
+pub fn state_bytes(objects: u64, history: u64) -> u64 {
+    if objects > SMALL_STATE_BYTES { objects + history } else { objects }
+}
+
 /// How much the log has grown since the last snapshot.
 #[derive(Debug, Clone, Copy, Default)]
 struct Growth {
@@ -150,6 +156,15 @@ mod tests {
         assert!(is_due(100, 0, SMALL_STATE_BYTES));
         assert!(!is_due(10_000, 999_999, large));
         assert!(is_due(100, 1_000_000, large));
+    }
+
+    #[test]
+    fn history_delays_the_snapshot_only_of_a_large_state() {
+        let is_due = |log_mib: u64, objects_mib: u64| {
+            let state_bytes = state_bytes(objects_mib << 20, 64 << 20);
+            Growth { entries: 1, bytes: log_mib << 20, state_bytes }.is_due(&Limits::default())
+        };
+        assert_eq!([is_due(64, 32), is_due(163, 100), is_due(164, 100)], [true, false, true]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::{blocking, weight};
 use crate::raft_storage::snapshot::{Builder, Meta, last_index, read_meta, read_rows};
 use crate::raft_storage::snapshot_file::SnapshotFile;
-use crate::raft_storage::snapshot_policy::Policy;
+use crate::raft_storage::snapshot_policy::{Policy, state_bytes};
 use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
 use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
 use crate::{Error, codec};
@@ -87,7 +87,7 @@ impl StateMachine {
         let (index, watched) = watch::channel(applied.last.map_or(0, |id| id.index));
         let shown = Arc::clone(&replica);
         let time_ms = Arc::new(AtomicU64::new(state.time_ms()));
-        snapshots.record(0, 0, state.bytes());
+        snapshots.record(0, 0, state_bytes(state.bytes(), state.history_size().1));
         let machine = Self {
             storage,
             writer,
@@ -178,7 +178,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.time_ms.store(state.time_ms(), Ordering::SeqCst);
         }
         self.index.send_replace(last.index);
-        self.snapshots.record(entries.len() as u64, entries.iter().map(weight).sum::<usize>() as u64, state.bytes());
+        let bytes = entries.iter().map(weight).sum::<usize>() as u64;
+        self.snapshots.record(entries.len() as u64, bytes, state_bytes(state.bytes(), state.history_size().1));
         Ok(answers)
     }
 
