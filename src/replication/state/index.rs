@@ -68,8 +68,20 @@ impl<'a> Term<'a> {
     }
 
     /// A hash that stands for the term in this process. Different terms can collide: verify with [`Term::matches`].
+    ///
+    /// Field values that differ only after their last hyphen, as the names of replicas do, share the high bits. A batch
+    /// of their Events then changes a few adjacent nodes of the index, instead of copying one path for each.
     pub fn digest(&self) -> u64 {
+        const LOW_BITS: u64 = (1 << 40) - 1;
         let mut hasher = DefaultHasher::new();
+        if let Self::Field(path, value) = *self
+            && let Some((stem, suffix)) = value.rsplit_once('-')
+        {
+            Term::Field(path, stem).hash(&mut hasher);
+            let high = hasher.finish() & !LOW_BITS;
+            suffix.hash(&mut hasher);
+            return high | (hasher.finish() & LOW_BITS);
+        }
         self.hash(&mut hasher);
         hasher.finish()
     }
