@@ -56,7 +56,7 @@ timers:
   electionMsMax: 350
   # Time without a heartbeat after which a node is marked NotReady. See docs/failures.md for when its pods are evicted.
   nodeGraceMs: 4000
-  # Minimum number of Raft log entries between snapshots, unless they add up to 64 MiB.
+  # Minimum number of Raft log entries between snapshots, unless they exceed both 64 MiB and the state's size.
   snapshotEvery: 10000
   # Timeout for joining at the first start. When it expires, the master exits and reports the error for each address.
   joinMs: 30000

@@ -138,7 +138,12 @@ fn cluster_with_full_disks_rejects_growth_and_keeps_running() {
     let warning =
         log.lines().find(|line| line.contains("disk is nearly full; free up space")).unwrap_or_else(|| panic!("{log}"));
     let reserve_mib: u64 = warning.rsplit("reserve_mib=").next().unwrap().trim().parse().expect(warning);
-    assert!(reserve_mib > 128, "no space is kept for a compaction: {warning}");
+    assert!(reserve_mib > 128, "no space is kept for a compaction or a snapshot: {warning}");
+    until("a reserve for both a compaction and a snapshot", || {
+        let status: serde_json::Value = serde_json::from_str(&caller.get("/barque/v1/status")?.1).ok()?;
+        let bytes = |part: &str| status["disk"][part].as_u64();
+        (bytes("compaction")? > 0 && bytes("snapshot")? >= (written.len() * WRITE_BYTES) as u64).then_some(())
+    });
     // It can be made smaller, and deleted.
     assert_eq!((replace(&written[0], WRITE_BYTES / 2), replace(&written[0], 10)), (200, 200));
     for name in written.drain(..5) {

@@ -189,6 +189,7 @@ impl Cluster for Serving {
         let (free, size) = self.disk.seen();
         shown["disk"] = json!({"free": free, "size": size, "holds_state": self.store.has_disk_pressure()});
         shown["disk"]["compaction"] = json!(self.disk.compaction());
+        shown["disk"]["snapshot"] = json!(self.disk.snapshot());
         shown["health"] = json!(self.monitor.health());
         shown["history"] = json!({"events": events, "bytes": bytes, "compacted": state.compacted().0});
         shown["evictions_held"] = json!(self.observed.evictions_held());

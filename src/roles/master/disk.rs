@@ -21,8 +21,8 @@ use tracing::{info, warn};
 /// Interval between checks: a fast disk fills a part of the smallest reserve in this time.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Reserve for the log, for compactions and for snapshots: this part of the disk within these bounds, in bytes. The
-/// minimum is what the files of the log and a flush take; the space for a compaction is added to it. On a very small disk
-/// the reserve is half of the disk.
+/// minimum is what the files of the log and a flush take; the space for a compaction and a snapshot is added to it. On a
+/// small disk the reserve is half of the disk.
 const RESERVE_PART: u64 = 8;
 const RESERVE_MIN: u64 = 128 << 20;
 const RESERVE_MAX: u64 = 1 << 30;
@@ -38,6 +38,8 @@ pub struct Disk {
     size: AtomicU64,
     /// What the next compaction needs, in bytes.
     compaction: AtomicU64,
+    /// The same for the next snapshot, which is complete before the previous one is removed.
+    snapshot: AtomicU64,
 }
 
 /// What the free space means.
@@ -63,9 +65,10 @@ fn level(free: u64, reserve: u64, before: Level) -> Level {
     }
 }
 
-/// The reserve on a disk of `size` bytes, if the next compaction needs `compaction` bytes. Pure.
-pub fn reserve(size: u64, compaction: u64) -> u64 {
-    (size / RESERVE_PART).min(RESERVE_MAX).max(RESERVE_MIN.saturating_add(compaction)).min(size / 2)
+/// The reserve on a disk of `size` bytes, from the bytes of the next compaction and snapshot, which can overlap. Pure.
+pub fn reserve(size: u64, compaction: u64, snapshot: u64) -> u64 {
+    let needed = RESERVE_MIN.saturating_add(compaction).saturating_add(snapshot);
+    (size / RESERVE_PART).min(RESERVE_MAX).max(needed).min(size / 2)
 }
 
 impl Disk {
@@ -81,14 +84,19 @@ impl Disk {
         (self.free.load(Ordering::Relaxed), self.size.load(Ordering::Relaxed))
     }
 
-    /// The reserve for the log and its compactions.
+    /// The reserve for the log, compactions and snapshots.
     pub fn reserve(&self) -> u64 {
-        reserve(self.seen().1, self.compaction())
+        reserve(self.seen().1, self.compaction(), self.snapshot())
     }
 
     /// What the next compaction needs, in bytes.
     pub fn compaction(&self) -> u64 {
         self.compaction.load(Ordering::Relaxed)
+    }
+
+    /// What the next snapshot needs, in bytes.
+    pub fn snapshot(&self) -> u64 {
+        self.snapshot.load(Ordering::Relaxed)
     }
 
     /// Measures the disk; `false` when that fails.
@@ -125,6 +133,7 @@ pub async fn watch(
         if let Ok(bytes) = base::spawn_blocking(move || compaction.bytes()).await {
             disk.compaction.store(bytes, Ordering::Relaxed);
         }
+        disk.snapshot.store(snapshot_bytes(&store), Ordering::Relaxed);
         if disk.measure() {
             let next = level(disk.seen().0, disk.reserve(), now);
             if next > now {
@@ -138,6 +147,12 @@ pub async fn watch(
             return;
         }
     }
+}
+
+/// An estimate of a snapshot's size.
+fn snapshot_bytes(store: &Store) -> u64 {
+    let state = store.current();
+    state.bytes() + state.history_size().1 + state.journal().bytes()
 }
 
 fn report(disk: &Disk, level: Level) {
@@ -194,6 +209,12 @@ mod tests {
     #[test]
     fn small_disks_reserve_space_for_a_compaction() {
         assert_eq!([100, 640, 2_048, 4_096].map(|size| reserve_mib(size, 300)), [50, 320, 428, 512]);
+    }
+
+    #[test]
+    fn reserve_has_space_for_a_large_snapshot_beside_a_compaction() {
+        let [size, compaction, snapshot] = [100_000_u64, 400, 2_048].map(|mib| AtomicU64::new(mib << 20));
+        assert_eq!(Disk { size, compaction, snapshot, ..Disk::default() }.reserve() >> 20, 128 + 400 + 2_048);
     }
 
     #[test]

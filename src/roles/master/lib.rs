@@ -114,7 +114,7 @@ pub struct Options {
     pub network: Network,
     /// Heartbeat and election timers.
     pub timers: Timers,
-    /// Minimum number of Raft log entries between snapshots, unless they add up to 64 MiB.
+    /// Minimum number of Raft log entries between snapshots, unless they exceed both 64 MiB and the state's size.
     pub snapshot_every: u64,
     /// Time without a heartbeat after which a node is NotReady.
     pub node_grace: Duration,

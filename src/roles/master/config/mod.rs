@@ -161,7 +161,7 @@ pub struct TimersFile {
     pub election_ms_max: u64,
     /// Time without a heartbeat after which a node is marked NotReady, in milliseconds.
     pub node_grace_ms: u64,
-    /// Minimum number of Raft log entries between snapshots, unless they add up to 64 MiB.
+    /// Minimum number of Raft log entries between snapshots, unless they exceed both 64 MiB and the state's size.
     pub snapshot_every: u64,
     /// Timeout for joining the cluster at the first start, in milliseconds.
     pub join_ms: u64,

@@ -160,6 +160,8 @@ pub struct DiskFacts {
     pub size: u64,
     /// What the next compaction needs, in bytes.
     pub compaction: u64,
+    /// What the next snapshot needs, in bytes.
+    pub snapshot: u64,
     /// Whether writes that make the state grow are refused because the disks of most masters are nearly full.
     pub holds_state: bool,
 }
@@ -167,7 +169,7 @@ pub struct DiskFacts {
 impl DiskFacts {
     /// The bytes that the master reserves for its log.
     pub fn reserve(&self) -> u64 {
-        crate::disk::reserve(self.size, self.compaction)
+        crate::disk::reserve(self.size, self.compaction, self.snapshot)
     }
 }
 
