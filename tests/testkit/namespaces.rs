@@ -10,7 +10,8 @@ const DETACH: &str = r#"temp=${TMPDIR:-/tmp}
 findmnt --raw --noheadings --output SOURCE,TARGET | while read -r source target; do
   case "$source $target" in
     *" ${KEEP_MOUNTS:-//}"*) ;;
-    "/dev/loop"*" ${temp%/}/"*) umount --no-mtab --lazy "$target" 2>/dev/null ;;
+    "/dev/loop"*" ${temp%/}/"* | "/dev/dm-"*" ${temp%/}/"* | "/dev/mapper/barque-"*" ${temp%/}/"*)
+      umount --no-mtab --lazy "$target" 2>/dev/null ;;
   esac
 done
 exec "$@""#;

@@ -74,6 +74,12 @@ pub fn fetched_client(name: &str) -> Option<PathBuf> {
     Some(clients_folder().join(name)).filter(|client| client.is_file())
 }
 
+/// The `restic` that `make test` has installed.
+#[must_use]
+pub fn restic() -> Option<PathBuf> {
+    fetched_client("restic-0.18.1/bin/restic")
+}
+
 /// kubectl on the PATH, or as `make test` has fetched it.
 #[must_use]
 pub fn kubectl() -> Option<PathBuf> {

@@ -10,7 +10,8 @@ const GROUPS: [&str; 9] = ["base", "model", "transport", "replication", "control
 /// The groups that run only on masters.
 const MASTER_GROUPS: [&str; 3] = ["replication", "control", "insight"];
 /// Libraries, and the only crate that may use each.
-const CONFINED: [(&str, &str); 3] = [("openraft", "consensus"), ("rocksdb", "database"), ("bollard", "runtime")];
+const CONFINED: [(&str, &str); 4] =
+    [("rustic_core", "repository"), ("openraft", "consensus"), ("rocksdb", "database"), ("bollard", "runtime")];
 
 pub struct Crate {
     pub name: String,

@@ -290,18 +290,27 @@ fetch_kubernetes() {
   micromamba create -y -q -p "$folder" -c conda-forge "kubernetes-server=$KUBERNETES_VERSION" >&2
 }
 
-# Traefik, from conda-forge.
-fetch_traefik() {
-  local folder=$CLIENTS/traefik-$TRAEFIK_VERSION
-  [ -x "$folder/bin/traefik" ] && return
-  command -v micromamba >/dev/null || { say "Traefik comes from conda-forge: install micromamba, then repeat"; return 1; }
-  say "fetching Traefik $TRAEFIK_VERSION"
-  micromamba create -y -q -p "$folder" -c conda-forge "traefik=$TRAEFIK_VERSION" >&2
+# A program from conda-forge, in an environment of its own.
+fetch_program() { # PACKAGE VERSION PROGRAM
+  local folder=$CLIENTS/$1-$2
+  [ -x "$folder/bin/$3" ] && return
+  command -v micromamba >/dev/null || { say "$1 comes from conda-forge: install micromamba, then repeat"; return 1; }
+  say "fetching $1 $2"
+  micromamba create -y -q -p "$folder" -c conda-forge "$1=$2" >&2
+}
+
+fetch_traefik() { fetch_program traefik "$TRAEFIK_VERSION" traefik; }
+
+# An S3 server, and an independent reader of backups.
+fetch_backup_tools() {
+  need_package curl
+  fetch_program seaweedfs 4.18 weed && fetch_program restic 0.18.1 restic
 }
 
 bench_tools() {
   local package
-  for package in busybox-static etcd-server openssl; do need_package "$package"; done
+  for package in busybox-static etcd-server openssl time; do need_package "$package"; done
+  fetch_backup_tools || say "SeaweedFS and restic could not be installed; the benchmark of backups needs them"
   start_engine
   fetch_kubernetes || say "Kubernetes $KUBERNETES_VERSION could not be installed; the benchmarks run without it"
 }
@@ -327,7 +336,9 @@ test_tools() {
   test_runner
   # For nm.
   need_package binutils
+  need_package ca-certificates
   need_package curl
+  need_package jq
   need_package openssl
   # Campaigns put each master into a network namespace and cut links with packet filters.
   command -v ip >/dev/null || install iproute2
@@ -345,6 +356,7 @@ test_tools() {
   image_tools
   fetch_packages postgres download_postgres || lacking "the image with PostgreSQL cannot be made without its packages"
   fetch_traefik || lacking "Traefik could not be fetched; tests with it will say so"
+  fetch_backup_tools || lacking "SeaweedFS and restic could not be fetched; tests with them will say so"
   # The tests use the kubectl on the PATH besides, where there is one.
   ( fetch_clients ) || lacking "kubectl 1.32 and 1.37 and Helm could not be fetched; tests with them will say so"
   ( fetch_python ) || lacking "the Python client and kopf could not be fetched; tests with them will say so"
@@ -370,6 +382,12 @@ machine_tools() {
   for package in debian-archive-keyring dpkg-dev e2fsprogs iproute2 mmdebstrap mount openssh-client procps python3 util-linux xz-utils; do
     need_package "$package"
   done
+  # The restore of a site: the host's engine builds its images.
+  start_engine
+  need_package busybox-static
+  fetch_packages postgres download_postgres
+  fetch_traefik
+  fetch_backup_tools
 }
 
 story_tools() {

@@ -13,7 +13,7 @@
 ///
 /// 1. Release 0.1.0; without a record a cluster is at this level.
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
-/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`] and [`RUNTIME_HANDLERS`].
+/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`] and [`BACKUP_STORE`].
 pub const LEVEL: u32 = 3;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -38,6 +38,9 @@ pub const DIGESTS: u32 = 3;
 
 /// The level from which a node refuses a pod whose runtime handler it lacks. Older releases ran such pods.
 pub const RUNTIME_HANDLERS: u32 = 3;
+
+/// The level from which backups to a store can be enabled. Older masters would neither run them nor serve the nodes.
+pub const BACKUP_STORE: u32 = 3;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

@@ -42,6 +42,7 @@ pub struct ReloadableTrust {
 #[derive(Debug)]
 pub(crate) struct Trusted {
     pub(crate) roots: RootCertStore,
+    authorities: CaBundle,
     /// Their subject key identifiers.
     keys: Vec<Vec<u8>>,
     /// Those of the authorities in use.
@@ -65,6 +66,11 @@ impl ReloadableTrust {
     pub fn replace(&self, authorities: &CaBundle, in_use: &CaBundle) -> Result<(), Error> {
         self.current.send_replace(Arc::new(Trusted::new(authorities, in_use)?));
         Ok(())
+    }
+
+    /// The authorities that are trusted now.
+    pub fn authorities(&self) -> CaBundle {
+        self.current().authorities.clone()
     }
 
     pub(crate) fn current(&self) -> Arc<Trusted> {
@@ -102,6 +108,12 @@ impl Trusted {
         let roots = authorities.roots()?;
         let callers = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider()).build();
         let keys = |bundle: &CaBundle| Ok::<_, Error>(bundle.certificates()?.iter().filter_map(own_key).collect());
-        Ok(Self { roots, keys: keys(authorities)?, in_use: keys(in_use)?, callers: callers.map_err(Error::tls)? })
+        Ok(Self {
+            roots,
+            authorities: authorities.clone(),
+            keys: keys(authorities)?,
+            in_use: keys(in_use)?,
+            callers: callers.map_err(Error::tls)?,
+        })
     }
 }

@@ -23,6 +23,19 @@ pub fn bind_claim(claim: &mut Value, volume: &Value) {
     claim["status"] = Value::Object(status);
 }
 
+/// Makes a claim pending again, without asking a provisioner for a volume.
+pub fn unbind_claim(claim: &mut Value) {
+    if let Some(annotations) = claim.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        for key in [BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE].into_iter().chain(PROVISIONERS) {
+            annotations.remove(key);
+        }
+    }
+    if let Some(spec) = claim["spec"].as_object_mut() {
+        spec.remove("volumeName");
+    }
+    claim["status"] = json!({"phase": "Pending"});
+}
+
 /// Binds a volume to a claim.
 pub fn bind_volume(volume: &mut Value, claim: &Value) {
     if volume["spec"]["claimRef"].is_null() {

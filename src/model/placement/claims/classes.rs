@@ -1,6 +1,7 @@
 //! Storage classes.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -16,6 +17,16 @@ const RESERVE: &str = "reserve";
 /// The annotations that make a class the default one.
 const DEFAULT_MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
+
+/// The class that exists without an object.
+static LOCAL_PATH: LazyLock<Class> = LazyLock::new(|| Class {
+    name: LOCAL_PATH_CLASS.to_owned(),
+    provisioner: DRIVER.to_owned(),
+    waits_for_pod: true,
+    reclaim_policy: "Delete".to_owned(),
+    parameters: [(RESERVE.to_owned(), "false".to_owned())].into(),
+    ..Class::default()
+});
 
 /// A class, as claims see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,15 +101,7 @@ pub struct Classes {
 impl Classes {
     /// Reads the classes. The newest of those that are marked as default is the default one.
     pub fn of<'a>(classes: impl IntoIterator<Item = &'a StorageClass>) -> Self {
-        let built_in = Class {
-            name: LOCAL_PATH_CLASS.to_owned(),
-            provisioner: DRIVER.to_owned(),
-            waits_for_pod: true,
-            reclaim_policy: "Delete".to_owned(),
-            parameters: [(RESERVE.to_owned(), "false".to_owned())].into(),
-            ..Class::default()
-        };
-        let mut by_name = BTreeMap::from([(built_in.name.clone(), built_in)]);
+        let mut by_name = BTreeMap::from([(LOCAL_PATH.name.clone(), LOCAL_PATH.clone())]);
         let mut newest = None;
         for class in classes {
             let one = Class::of(class);
@@ -118,6 +121,11 @@ impl Classes {
     /// The class of this name.
     pub fn get(&self, name: &str) -> Option<&Class> {
         self.by_name.get(name)
+    }
+
+    /// The class of the new volume of a restored claim: its own if that is local, else the built-in `local-path`.
+    pub fn for_restore(&self, name: Option<&str>) -> &Class {
+        name.and_then(|name| self.get(name)).filter(|class| class.is_local()).unwrap_or(&LOCAL_PATH)
     }
 
     /// The name of the default class.

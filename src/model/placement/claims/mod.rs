@@ -11,17 +11,19 @@ mod matching;
 mod moves;
 mod pods;
 mod provisioning;
+mod restores;
 mod snapshots;
 
 pub use attachments::{
     OUT_OF_SERVICE, attachment_name, is_out_of_service, lists_in_use, nfs_volume_in_use, volume_in_use,
 };
-pub use binding::{bind_claim, bind_volume, request_volume, select_node, selected_node};
+pub use binding::{bind_claim, bind_volume, request_volume, select_node, selected_node, unbind_claim};
 pub use classes::{Class, Classes};
 pub use matching::{best, is_reserved_for, named_volume_fits, reaches};
 pub use moves::{MOVE_ON_DRAIN, MOVE_STATE, MOVE_TO, MOVES_TO, MoveState, begin_move, end_move, give_to, move_of};
 pub use pods::{UsedClaim, data_on_silent_node, of_pod, of_volume};
 pub use provisioning::{COPY_BYTES, COPY_OF, Copied, is_local, is_provisioned, local_node, new_volume, reserved_bytes};
+pub use restores::{RESTORE, RESTORE_PENDING, awaits_restore, end_restore, restore_of, restored_volume};
 pub use snapshots::{
     DataSource, FILE_SYSTEM, ROOM_GRANTED, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOT_ROOM, SNAPSHOTS, SnapshotData,
     data_source, is_file_name, new_content,

@@ -1,10 +1,12 @@
 //! New local volumes.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use objects::quantity::Quantity;
 use serde_json::{Value, json};
 
 use crate::claims::binding::claim_reference;
-use crate::claims::{Class, DATA_FINALIZER, DRIVER, NODE_LABEL, capacity_bytes};
+use crate::claims::restores::{RESTORE, restored_volume};
+use crate::claims::{Class, DATA_FINALIZER, DRIVER, MADE, NODE_LABEL, SIZE, capacity_bytes};
 
 /// The annotation that names the provisioner of a volume.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -40,7 +42,8 @@ pub(crate) fn only_on(node: &str) -> Value {
 /// The volume for a claim on a node. It is bound to the claim from the beginning; the node makes its data when a pod comes.
 pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copied>) -> Value {
     let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
-    let name = format!("pvc-{}", metadata["uid"].as_str().unwrap_or_default());
+    let (uid, restore) = (metadata["uid"].as_str().unwrap_or_default(), metadata["annotations"][RESTORE].as_str());
+    let name = restore.map_or_else(|| format!("pvc-{uid}"), |restore| restored_volume(uid, restore));
     let kind = class.parameters.get("csi.storage.k8s.io/fstype").or_else(|| class.parameters.get("fsType"));
     let mut volume = json!({
         "apiVersion": "v1",
@@ -67,6 +70,12 @@ pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copi
             "nodeAffinity": only_on(node),
         },
     });
+    if restore.is_some() {
+        // Its data counts as existing, so no agent of any release creates it empty.
+        let bytes = Quantity::from_value(&volume["spec"]["capacity"]["storage"]).map_or(0, Quantity::to_bytes);
+        volume["metadata"]["annotations"][MADE] = json!("restore");
+        volume["metadata"]["annotations"][SIZE] = json!(bytes.to_string());
+    }
     if let Some(copied) = copied {
         volume["spec"]["csi"]["fsType"] = json!(copied.file_system);
         volume["spec"]["csi"]["volumeAttributes"][COPY_OF] = json!(copied.handle);

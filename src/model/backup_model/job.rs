@@ -1,0 +1,124 @@
+//! The messages between a master or an agent and the child process that works on a repository.
+//!
+//! The child reads one [`Job`] as a line of JSON, and writes [`Message`]s as lines.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{Backup, Destination, JobError, Progress, RepositoryRef, Secret};
+
+/// The hidden command of the child.
+pub const COMMAND: &str = "backup-job";
+
+/// One operation on one repository.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Job {
+    /// How the store is reached.
+    pub access: Access,
+    /// The repository.
+    pub repository: RepositoryRef,
+    /// What is done.
+    pub operation: Operation,
+}
+
+/// How a job reaches the store.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Access {
+    /// With the store's credentials, which only masters have.
+    Direct(Destination),
+    /// Through masters, as a node. The job has connections of its own, so that it cannot delay heartbeats.
+    Masters {
+        /// Their addresses, separated by commas.
+        masters: String,
+        /// The CA certificates of their API (PEM).
+        ca: String,
+        /// The node's client certificate (PEM).
+        certificate: String,
+        /// Its key (PEM).
+        key: Secret,
+        /// The name of the run that grants the access.
+        run: String,
+        /// Whether packs can be sent to the store directly.
+        presigned: Option<Presigned>,
+    },
+}
+
+/// What a node needs to use presigned URLs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Presigned {
+    /// As [`Destination::ca`].
+    pub ca: Option<String>,
+}
+
+/// Data on this machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Data {
+    /// A directory: `/data` in a snapshot. That of a restore must be empty.
+    Directory(PathBuf),
+    /// The file or device of a block volume: `/volume.img`. That of a restore must read as zeros.
+    Image(PathBuf),
+    /// `/dump`. A backup reads it after the job, in frames of a 32-bit big-endian length and that many bytes; an empty
+    /// frame says that it is complete. A restore writes it to standard output.
+    Dump,
+}
+
+/// What a job does.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Operation {
+    /// Adds a snapshot, and creates the repository unless there is a parent.
+    Backup {
+        /// What is read.
+        source: Data,
+        /// The snapshot whose unchanged files are not read again.
+        parent: Option<String>,
+        /// The snapshot's time.
+        time: Timestamp,
+    },
+    /// Downloads and verifies a snapshot.
+    Restore {
+        /// Its id.
+        snapshot: String,
+        /// Where it is written, if at all.
+        target: Option<Data>,
+    },
+    /// Lists the snapshots.
+    List,
+    /// Deletes the expired snapshots, old ones that are in neither set, and the data that only they need.
+    Prune {
+        /// The snapshots of the catalog.
+        kept: BTreeSet<String>,
+        /// Those that have left it.
+        expired: BTreeSet<String>,
+    },
+}
+
+/// The result of a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Output {
+    /// The id of the new snapshot.
+    pub snapshot: String,
+    /// The disk space of its files.
+    pub bytes: u64,
+    /// The bytes sent to the store.
+    pub uploaded: u64,
+    /// The listed snapshots, with their times.
+    pub listed: Vec<(Timestamp, String)>,
+}
+
+impl From<Output> for Backup {
+    fn from(Output { snapshot, bytes, uploaded, .. }: Output) -> Self {
+        Self { snapshot, bytes, uploaded, ..Self::default() }
+    }
+}
+
+/// A line of the child's output.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Message {
+    /// It is still working.
+    Progress(Progress),
+    /// It has ended.
+    Finished(Result<Output, JobError>),
+}

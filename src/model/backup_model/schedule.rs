@@ -1,0 +1,282 @@
+//! Which run a record needs next, and when.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use objects::schedule::Schedule;
+
+use crate::{Backup, JobError, LEADER, Progress, Record, Run, Settings, Task};
+
+/// The annotation of a claim with its schedule: in cron's format and UTC, or `never`.
+pub const SCHEDULE: &str = "backup.barque/schedule";
+/// How often a node reports on a run.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A run is revoked when its node has not reported for this long.
+pub const SILENCE_MAX: Duration = Duration::from_secs(90);
+/// The age of a claim at its first backup: short-lived claims get none.
+const FIRST_DELAY: SignedDuration = SignedDuration::from_mins(10);
+/// The least time from a backup to one that is due early.
+const EARLY_DELAY: SignedDuration = SignedDuration::from_mins(1);
+const DAY: SignedDuration = SignedDuration::from_hours(24);
+/// A recorded time that is further ahead is from a wrong clock, and delays nothing.
+const AHEAD_MAX: SignedDuration = SignedDuration::from_mins(10);
+/// How soon a run that waits for its executor is tried again.
+const BUSY_RETRY: Duration = Duration::from_secs(1);
+/// The longest time between two decisions, because the wall clock may be set.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+/// With this many expired backups, a prune does not wait for its daily turn.
+const EXPIRED_MAX: usize = 50;
+/// The most expired snapshots that a record lists. Others are pruned later, as unknown ones.
+const EXPIRED_LISTED_MAX: usize = 500;
+
+/// When a subject is backed up.
+pub enum Timetable {
+    /// Only on request.
+    Never,
+    /// First at this time, then by the schedule.
+    From(Timestamp, Schedule),
+    /// The claim's annotation is invalid.
+    Invalid(String),
+}
+
+impl Timetable {
+    /// The state is backed up at once, and then every hour.
+    pub fn of_state(now: Timestamp) -> Self {
+        Self::parse(now, "0 * * * *")
+    }
+
+    /// By default a claim is backed up daily between 1:00 and 5:00 UTC, and that of an ephemeral volume never.
+    pub fn of_claim(claim: &PersistentVolumeClaim) -> Self {
+        let metadata = &claim.metadata;
+        let first = later(metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(), FIRST_DELAY);
+        let is_ephemeral = metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod");
+        match metadata.annotations.as_ref().and_then(|all| all.get(SCHEDULE)).map(|text| text.trim()) {
+            Some(text) if text.eq_ignore_ascii_case("never") => Self::Never,
+            Some(text) => Self::parse(first, text),
+            None if is_ephemeral => Self::Never,
+            None => {
+                let uid = metadata.uid.iter().flat_map(|uid| uid.bytes());
+                let minute = uid.fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 239);
+                Self::parse(first, &format!("{} {} * * *", minute % 60, 1 + minute / 60))
+            }
+        }
+    }
+
+    fn parse(first: Timestamp, text: &str) -> Self {
+        let reason = match Schedule::parse(text) {
+            Ok(schedule) if schedule.next(first, &TimeZone::UTC).is_some() => return Self::From(first, schedule),
+            Ok(_) => "there is no such date".to_owned(),
+            Err(reason) => reason,
+        };
+        Self::Invalid(format!(
+            "invalid annotation {SCHEDULE} ({reason}): use cron's format, as in \"0 * * * *\", or \"never\""
+        ))
+    }
+}
+
+/// Who can read or write a subject's data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Holder {
+    /// This node, or [`LEADER`].
+    Executor(String),
+    /// Nobody at present, for this reason.
+    Unavailable(String),
+    /// The claim has no volume with data yet.
+    Empty,
+    /// The claim was deleted.
+    Deleted,
+}
+
+/// What the decision depends on, besides the record.
+pub struct Situation<'a> {
+    /// The store's settings.
+    pub settings: &'a Settings,
+    /// When backups are due.
+    pub timetable: Timetable,
+    /// Who has the data.
+    pub holder: Holder,
+    /// Whether an executor has a run of another record.
+    pub is_busy: &'a dyn Fn(&str) -> bool,
+    /// The snapshots that restores need.
+    pub pinned: BTreeSet<String>,
+    /// For how long this leader has seen no report on the run, by its monotonic clock.
+    pub silence: Duration,
+    /// The id for a new run.
+    pub run_id: String,
+    /// The wall clock.
+    pub now: Timestamp,
+}
+
+/// Revokes or starts a run, and returns the time after which to decide again.
+pub fn advance(record: &mut Record, situation: &Situation<'_>) -> Duration {
+    let now = situation.now;
+    record.deleted = (situation.holder == Holder::Deleted).then(|| record.deleted.unwrap_or(now));
+    record.due = backup_due(record, situation);
+    if situation.holder == Holder::Deleted {
+        record.restore = None;
+    }
+    revoke(record, situation);
+    if record.run.is_some() {
+        return SILENCE_MAX.saturating_sub(situation.silence).max(REPORT_INTERVAL);
+    }
+    let mut wait = WAIT_MAX;
+    for task in [Task::Restore, Task::Backup, Task::Drill, Task::Prune] {
+        let Some(due) = next_attempt(record, task, situation) else { continue };
+        if due > now {
+            wait = wait.min(due.duration_since(now).unsigned_abs());
+            continue;
+        }
+        // Neither the state nor a restore waits behind a large claim.
+        let is_urgent = task == Task::Restore || record.subject.is_state();
+        match executor(task, situation) {
+            Ok(executor) if !is_urgent && (situation.is_busy)(executor) => wait = wait.min(BUSY_RETRY),
+            Ok(executor) => {
+                start(record, task, executor, situation);
+                return SILENCE_MAX;
+            }
+            Err(reason) => {
+                record.requested.remove(&task);
+                record.fail(task, reason, now);
+                wait = wait.min(BUSY_RETRY);
+            }
+        }
+    }
+    wait
+}
+
+/// Whether nothing is left of a deleted claim's backups, so that its record can go.
+pub fn is_obsolete(record: &Record) -> bool {
+    let is_pruned = record.prunes_since_deletion > 0 && record.expired.is_empty();
+    record.deleted.is_some() && record.backups.is_empty() && record.run.is_none() && is_pruned
+}
+
+fn is_possible(record: &Record, task: Task, situation: &Situation<'_>) -> bool {
+    let has_volume = !matches!(situation.holder, Holder::Empty | Holder::Deleted);
+    match task {
+        Task::Restore => has_volume && record.restore.as_ref().is_some_and(|restore| restore.needs_data()),
+        _ if !situation.settings.is_active() || record.restore.is_some() => false,
+        Task::Backup => has_volume,
+        Task::Drill => has_volume && !record.backups.is_empty(),
+        Task::Prune => true,
+    }
+}
+
+fn executor<'a>(task: Task, situation: &'a Situation<'_>) -> Result<&'a str, &'a str> {
+    match (task, &situation.timetable, &situation.holder) {
+        (Task::Prune, ..) => Ok(LEADER),
+        (Task::Backup, Timetable::Invalid(reason), _) | (_, _, Holder::Unavailable(reason)) => Err(reason),
+        (_, _, Holder::Executor(executor)) => Ok(executor),
+        (_, _, Holder::Empty | Holder::Deleted) => Err("the claim has no volume"),
+    }
+}
+
+fn revoke(record: &mut Record, situation: &Situation<'_>) {
+    let Some(run) = &record.run else { return };
+    if !is_possible(record, run.task, situation) {
+        record.run = None;
+        return;
+    }
+    let reason = match executor(run.task, situation) {
+        Err(reason) => reason.to_owned(),
+        Ok(executor) if executor != run.executor => format!("the volume is now on node {executor}"),
+        Ok(node) if node != LEADER && situation.silence >= SILENCE_MAX => {
+            format!("node {node} did not report: check that its agent runs, and is release 0.4.0 or newer")
+        }
+        Ok(_) => return,
+    };
+    record.finish(Err(JobError::from(reason)), situation.now);
+}
+
+/// When a task is tried next. Also drops the requests and failures of tasks that will not run.
+fn next_attempt(record: &mut Record, task: Task, situation: &Situation<'_>) -> Option<Timestamp> {
+    let (now, drill_days) = (situation.now, situation.settings.policy.drill_days);
+    if !is_possible(record, task, situation) {
+        record.requested.remove(&task);
+        record.failures.remove(&task);
+        return None;
+    }
+    if record.requested.contains(&task) {
+        return Some(now);
+    }
+    let after = |time: Timestamp, delay| if is_ahead(time, now) { now } else { later(time, delay) };
+    let due = match task {
+        Task::Restore => Some(now),
+        Task::Backup => record.due,
+        Task::Drill if drill_days == 0 || record.due.is_none() => None,
+        // A drill of a damaged repository would fail again.
+        Task::Drill if record.parent().is_none() => return None,
+        Task::Drill => Some(record.drill.as_ref().map_or(now, |drill| after(drill.time, DAY * drill_days.into()))),
+        Task::Prune if record.deleted.is_some() && record.backups.is_empty() => Some(now),
+        Task::Prune if record.backups.len() >= kept(record, situation).len() + EXPIRED_MAX => Some(now),
+        Task::Prune if record.generation > 1 && record.pruned.is_none() && record.backups.is_empty() => Some(now),
+        Task::Prune => record.pruned.or(record.backups.first().map(|it| it.time)).map(|time| after(time, DAY)),
+    };
+    let Some(failure) = record.failures.get(&task) else { return due };
+    let longest = if task == Task::Restore { 600 } else { 3_600 };
+    let retry = after(failure.time, SignedDuration::from_secs((5_i64 << failure.count.min(10)).min(longest)));
+    if due.is_none() && retry <= now {
+        record.failures.remove(&task);
+        return None;
+    }
+    Some(retry)
+}
+
+fn backup_due(record: &Record, situation: &Situation<'_>) -> Option<Timestamp> {
+    let now = situation.now;
+    let at_once = record.due.map_or(now, |due| due.min(now));
+    match (&situation.timetable, record.parent()) {
+        _ if !is_possible(record, Task::Backup, situation) => None,
+        (Timetable::Never, _) => None,
+        (_, None) if record.outdated => Some(at_once),
+        (Timetable::From(first, _), None) if record.backups.is_empty() && *first > now && !is_ahead(*first, now) => {
+            Some(*first)
+        }
+        (Timetable::From(_, schedule), Some(last)) if !is_ahead(last.time, now) => match record.outdated {
+            true => Some(later(last.time, EARLY_DELAY)),
+            false => {
+                schedule.next(record.completed.filter(|end| !is_ahead(*end, now)).unwrap_or(last.time), &TimeZone::UTC)
+            }
+        },
+        _ => Some(at_once),
+    }
+}
+
+fn start(record: &mut Record, task: Task, executor: &str, situation: &Situation<'_>) {
+    record.requested.remove(&task);
+    record.outdated &= task != Task::Backup;
+    if task == Task::Prune {
+        // They leave the catalog first, so that no restore can begin with one.
+        let kept = kept(record, situation);
+        let expired = record.backups.iter().filter(|backup| !kept.contains(backup));
+        record.expired.extend(expired.flat_map(Backup::snapshots).cloned());
+        record.expired.truncate(EXPIRED_LISTED_MAX);
+        record.backups = kept;
+    }
+    let (id, executor) = (situation.run_id.clone(), executor.to_owned());
+    record.run = Some(Run { id, task, executor, started: situation.now, reports: 0, progress: Progress::default() });
+}
+
+/// The backups that a prune keeps.
+fn kept(record: &Record, situation: &Situation<'_>) -> Vec<Backup> {
+    let policy = situation.settings.policy;
+    // Daily prunes are counted too, because a clock can jump.
+    let has_expired = record.prunes_since_deletion >= policy.deleted_days
+        && record.deleted.is_some_and(|time| later(time, DAY * policy.deleted_days.into()) <= situation.now);
+    let retained = policy.retention.kept(&record.backups.iter().map(|backup| backup.time).collect::<Vec<_>>());
+    let is_kept = |(position, backup): &(usize, &Backup)| {
+        let is_drilled = record.drill.as_ref().is_some_and(|drill| drill.snapshot == backup.snapshot);
+        situation.pinned.contains(&backup.snapshot) || !has_expired && (is_drilled || retained.contains(position))
+    };
+    record.backups.iter().enumerate().filter(is_kept).map(|(_, backup)| backup.clone()).collect()
+}
+
+fn is_ahead(time: Timestamp, now: Timestamp) -> bool {
+    time.duration_since(now) > AHEAD_MAX
+}
+
+fn later(time: Timestamp, delay: SignedDuration) -> Timestamp {
+    time.checked_add(delay).unwrap_or(Timestamp::MAX)
+}

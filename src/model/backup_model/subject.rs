@@ -1,0 +1,72 @@
+//! What is backed up, and the names of its record and its repositories.
+
+use std::fmt;
+
+use objects::Key;
+use serde::{Deserialize, Serialize};
+
+/// The resource of records.
+pub const RECORDS: &str = "backuprecords.barque";
+
+/// What is backed up: a claim, or with empty fields the cluster's state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Subject {
+    /// The claim's namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its uid. A new claim of the same name has backups of its own.
+    pub uid: String,
+}
+
+impl Subject {
+    /// The cluster's state.
+    pub const STATE: Self = Self { namespace: String::new(), name: String::new(), uid: String::new() };
+
+    /// The claim with this key and uid.
+    pub fn claim(key: &Key, uid: &str) -> Self {
+        Self { namespace: key.namespace.to_string(), name: key.name.to_string(), uid: uid.to_owned() }
+    }
+
+    /// The inverse of [`Self::id`].
+    pub fn from_id(id: &str) -> Self {
+        match id.splitn(3, '_').collect::<Vec<_>>()[..] {
+            [namespace, name, uid] => Self { namespace: namespace.into(), name: name.into(), uid: uid.into() },
+            _ => Self::STATE,
+        }
+    }
+
+    /// Whether it is the cluster's state.
+    pub fn is_state(&self) -> bool {
+        self.name.is_empty()
+    }
+
+    /// The name of its record. Names of claims and namespaces have no underscore.
+    pub fn id(&self) -> String {
+        if self.is_state() { "state".to_owned() } else { format!("{}_{}_{}", self.namespace, self.name, self.uid) }
+    }
+
+    /// The key of its record.
+    pub fn key(&self) -> Key {
+        Key::new(RECORDS, "", &self.id())
+    }
+
+    /// The key of the claim.
+    pub fn claim_key(&self) -> Key {
+        Key::new("persistentvolumeclaims", &self.namespace, &self.name)
+    }
+
+    /// Its directory in the store, which has one repository for each generation.
+    pub fn path(&self) -> String {
+        if self.is_state() { self.id() } else { format!("claims/{}/{}/{}", self.namespace, self.name, self.uid) }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_state() {
+            return formatter.write_str("cluster state");
+        }
+        write!(formatter, "{}/{}", self.namespace, self.name)
+    }
+}

@@ -1,0 +1,204 @@
+//! Requests to presigned URLs, and the remedies for the errors of S3 servers.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, DATE, HOST, IF_NONE_MATCH, RANGE};
+use http::{HeaderName, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_util::rt::TokioIo;
+use identity::CaBundle;
+use rustls::ClientConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use url::{Position, Url};
+
+use crate::Error;
+use crate::files::DEADLINE;
+
+const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
+/// The largest response.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// A refusal is attributed to the clock if that differs from the server's by more than this many seconds.
+const SKEW_MAX: u64 = 600;
+/// Where distributions keep their CA certificates.
+const SYSTEM_CAS: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Opens one connection for each request: most carry a pack of several MiB.
+pub(crate) struct HttpClient {
+    ca: Option<String>,
+    tls: OnceLock<Result<Arc<ClientConfig>, String>>,
+}
+
+impl HttpClient {
+    pub fn new(ca: Option<String>) -> Self {
+        Self { ca, tls: OnceLock::new() }
+    }
+
+    /// Reads the file `path` at its URL.
+    pub async fn read(&self, url: &Url, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
+        let header = range.as_ref().map(|it| (RANGE, format!("bytes={}-{}", it.start, it.end.saturating_sub(1))));
+        let response = self.send(Method::GET, url, header, Bytes::new()).await?;
+        match (response.status(), range) {
+            (StatusCode::RANGE_NOT_SATISFIABLE, _) => Ok(Bytes::new()),
+            (StatusCode::NOT_FOUND, _) if element(&response, "Code") == "NoSuchKey" => {
+                Err(Error::NotFound(path.into()))
+            }
+            // The server has ignored the range.
+            (StatusCode::OK, Some(range)) => {
+                let cut = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(response.body().len());
+                Ok(response.body().slice(cut(range.start)..cut(range.end)))
+            }
+            _ => accept(response, "read", path),
+        }
+    }
+
+    /// Sends a file on the condition that it does not exist.
+    pub async fn put_new(&self, url: &Url, content: Bytes) -> Result<Response<Bytes>, Error> {
+        self.send(Method::PUT, url, Some((IF_NONE_MATCH, "*".to_owned())), content).await
+    }
+
+    /// Sends a request, and returns the response whatever its status.
+    pub async fn send(
+        &self,
+        method: Method,
+        url: &Url,
+        header: Option<(HeaderName, String)>,
+        body: Bytes,
+    ) -> Result<Response<Bytes>, Error> {
+        let exchanging = async {
+            let mut request = Request::builder().uri(&url[Position::BeforePath..]);
+            let host = (HOST, url[Position::BeforeHost..Position::BeforePath].to_owned());
+            let length = (method == Method::PUT).then(|| (CONTENT_LENGTH, body.len().to_string()));
+            for (name, value) in [Some(host), length, header].into_iter().flatten() {
+                request = request.header(name, value);
+            }
+            let request = request.method(method).body(Full::new(body))?;
+            let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+            let connecting = TcpStream::connect((host, url.port_or_known_default().unwrap_or(443)));
+            let stream = base::within(CONNECT_DEADLINE, "the connection", connecting).await??;
+            stream.set_nodelay(true)?;
+            if url.scheme() == "http" {
+                return exchange(Box::new(stream), request).await;
+            }
+            let handshake = TlsConnector::from(self.tls()?).connect(host.to_owned().try_into()?, stream);
+            exchange(Box::new(base::within(CONNECT_DEADLINE, "the TLS handshake", handshake).await??), request).await
+        };
+        let result = base::within(DEADLINE, "the request", Box::pin(exchanging)).await;
+        result.map_err(Failure::from).flatten().map_err(|error| {
+            let failed = format!("the request to {} failed ({error})", url.origin().ascii_serialization());
+            if failed.contains("certificate") {
+                return Error::Refused(format!(
+                    "{failed}: check this machine's clock, or pass the server's CA with --ca-file"
+                ));
+            }
+            Error::Unavailable(format!("{failed}: check the endpoint, the server and the network"))
+        })
+    }
+
+    fn tls(&self) -> Result<Arc<ClientConfig>, String> {
+        let build = || {
+            let system = || SYSTEM_CAS.iter().find_map(|path| std::fs::read_to_string(path).ok());
+            let pem = self.ca.clone().or_else(system).ok_or("the package ca-certificates is not installed")?;
+            let config = CaBundle::from_pem(pem).and_then(|trust| identity::tls::external_client(Some(&trust), None));
+            config.map_err(|error| format!("invalid CA certificates: {error}"))
+        };
+        self.tls.get_or_init(build).clone()
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+async fn exchange(stream: Box<dyn Stream>, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, Failure> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let receiving = async {
+        let (parts, body) = sender.send_request(request).await?.into_parts();
+        Ok(Response::from_parts(parts, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
+    };
+    let driving = async {
+        // The request fails with the connection's error.
+        let _ = connection.await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        response = receiving => response,
+        never = driving => never,
+    }
+}
+
+/// The body of a successful response.
+pub(crate) fn accept(response: Response<Bytes>, action: &str, path: &str) -> Result<Bytes, Error> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response.into_body());
+    }
+    let (code, message) = (element(&response, "Code"), element(&response, "Message"));
+    let date = response.headers().get(DATE).map(|date| date.as_bytes());
+    let date = date.and_then(|date| jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok());
+    let skew = date.map_or(0, |date| date.as_second().abs_diff(base::clock::now().as_second()));
+    let said = format!("{} {code} {message}", status.as_u16());
+    let explained = |remedy: &str| format!("the store refused to {action} {path} ({}): {remedy}", said.trim());
+    let mentions = |words: &[&str]| words.iter().any(|word| said.to_lowercase().contains(word));
+    Err(Error::Refused(match status.as_u16() {
+        400..=403 if skew > SKEW_MAX => {
+            explained(&format!("the clocks of master and server differ by {} minutes; synchronize them", skew / 60))
+        }
+        code if code == 507 || mentions(&["quota", "storagefull", "cap exceeded"]) => {
+            explained("it is full; enlarge it; a prune needs free space too")
+        }
+        408 | 409 | 429 | 500.. => return Err(Error::Unavailable(explained("check the server and its free space"))),
+        _ if code == "RequestTimeout" => return Err(Error::Unavailable(explained("check the network"))),
+        _ if code == "NoSuchBucket" => explained("create the bucket, or correct its name"),
+        _ if status.is_redirection() || mentions(&["region"]) => explained("check --endpoint and --region"),
+        401 | 403 => {
+            explained("check the credentials and their permissions; `barque backup credentials` replaces them")
+        }
+        _ => explained("check that --endpoint is the URL of an S3 server"),
+    }))
+}
+
+/// The text of an element of an error document.
+fn element(response: &Response<Bytes>, name: &str) -> String {
+    let body = String::from_utf8_lossy(response.body());
+    let text = body.split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
+    text.chars().take_while(|letter| *letter != '<').filter(|letter| !letter.is_control()).take(200).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_name_their_remedy_and_only_transient_ones_are_retried() {
+        let long_ago = "Tue, 15 Nov 1994 08:12:31 GMT";
+        for (status, code, date, remedy, is_transient) in [
+            (403, "SignatureDoesNotMatch", "", "check the credentials", false),
+            (403, "AccessDenied", long_ago, "clocks of master and server differ", false),
+            (404, "NoSuchBucket", "", "create the bucket", false),
+            (403, "QuotaExceeded", "", "it is full", false),
+            (507, "XMinioStorageFull", "", "it is full", false),
+            (301, "PermanentRedirect", "", "--region", false),
+            (404, "", "", "URL of an S3 server", false),
+            (503, "SlowDown", long_ago, "check the server", true),
+            (400, "RequestTimeout", "", "check the network", true),
+        ] {
+            let body = Bytes::from(format!("<Error><Code>{code}</Code></Error>"));
+            let response = Response::builder().status(status).header(DATE, date).body(body).unwrap();
+            let error = accept(response, "write", "a").unwrap_err();
+            assert!(error.to_string().contains(remedy), "{error}");
+            assert_eq!(matches!(error, Error::Unavailable(_)), is_transient, "{error}");
+        }
+    }
+
+    #[test]
+    fn system_certificates_are_loaded() {
+        HttpClient::new(None).tls().unwrap();
+    }
+}

@@ -1,0 +1,113 @@
+//! The files of a store through masters, which check each request. Packs go to the store directly where masters presign
+//! URLs for them.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use backup_model::api::FILES;
+use backup_model::job::Presigned;
+use base::percent::encode;
+use bytes::Bytes;
+use client::{Call, Client};
+use http::Method;
+use serde::de::DeserializeOwned;
+use url::Url;
+
+use crate::http_client::{HttpClient, accept};
+use crate::{Error, Files, Page, Pending};
+
+/// The longest that an API server lets a request take.
+const DEADLINE: Duration = Duration::from_secs(60);
+/// After this many failures in a row, packs go through masters too: a firewall may keep nodes from the store.
+const DIRECT_FAILURES_MAX: u32 = 3;
+
+/// A store as a node or an administrator's command reaches it.
+pub struct Relay {
+    client: Client,
+    run: String,
+    direct: Option<HttpClient>,
+    direct_failures: AtomicU32,
+    /// Uploads through masters take turns, so that each meets its deadline on a slow link.
+    upload: tokio::sync::Mutex<()>,
+}
+
+impl Relay {
+    /// `run` is the name of a node's run, and empty for an administrator.
+    pub fn new(client: Client, run: &str, presigned: Option<Presigned>) -> Self {
+        let direct = presigned.map(|presigned| HttpClient::new(presigned.ca));
+        Self { client, run: run.to_owned(), direct, direct_failures: AtomicU32::new(0), upload: Default::default() }
+    }
+
+    async fn call(&self, method: Method, query: String, body: Bytes) -> Result<Bytes, Error> {
+        let path = format!("{FILES}?run={}&timeout={}s&{query}", encode(&self.run), DEADLINE.as_secs());
+        let call = Call::new(method, path).body("application/octet-stream", body).repeatable().deadline(DEADLINE);
+        let error = match self.client.request(call).await {
+            Ok(response) if response.status.is_success() => return Ok(response.body),
+            Ok(response) => response.refusal(),
+            Err(error) => error,
+        };
+        Err(match error {
+            client::Error::Api { reason, message, .. } => Error::from_reason(&reason, message),
+            error => Error::Unavailable(format!("failed to reach the store through a master: {error}")),
+        })
+    }
+
+    async fn json<T: DeserializeOwned>(&self, method: Method, query: String, body: Bytes) -> Result<T, Error> {
+        let decoded = serde_json::from_slice(&self.call(method, query, body).await?);
+        decoded.map_err(|_| Error::Refused("failed to decode a master's response".into()))
+    }
+
+    async fn presigned(&self, path: &str, method: Method) -> Result<Option<(&HttpClient, Url)>, Error> {
+        let is_pack = path.rsplit('/').nth(2) == Some("data") && !path.ends_with("/config");
+        let works = self.direct_failures.load(Ordering::Relaxed) < DIRECT_FAILURES_MAX;
+        let Some(direct) = self.direct.as_ref().filter(|_| is_pack && works) else { return Ok(None) };
+        let url: Option<String> = self.json(Method::POST, format!("path={path}&method={method}"), Bytes::new()).await?;
+        Ok(url.and_then(|url| Some((direct, url.parse().ok()?))))
+    }
+
+    /// Counts the result of a direct request. After a failure a master repeats the request, and reports its own error.
+    fn count<T>(&self, result: Result<T, Error>) -> Option<T> {
+        match result {
+            Ok(_) => self.direct_failures.store(0, Ordering::Relaxed),
+            Err(_) => drop(self.direct_failures.fetch_add(1, Ordering::Relaxed)),
+        }
+        result.ok()
+    }
+}
+
+impl Files for Relay {
+    fn read<'a>(&'a self, path: &'a str, range: Option<Range<u64>>) -> Pending<'a, Bytes> {
+        Box::pin(async move {
+            if let Some((direct, url)) = self.presigned(path, Method::GET).await?
+                && let Some(content) = self.count(direct.read(&url, path, range.clone()).await)
+            {
+                return Ok(content);
+            }
+            let range = range.map(|range| format!("&offset={}&length={}", range.start, range.end - range.start));
+            self.call(Method::GET, format!("path={path}{}", range.unwrap_or_default()), Bytes::new()).await
+        })
+    }
+
+    fn create<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, bool> {
+        Box::pin(async move {
+            if let Some((direct, url)) = self.presigned(path, Method::PUT).await? {
+                let response = direct.put_new(&url, content.clone()).await;
+                if self.count(response.and_then(|response| accept(response, "write", path))).is_some() {
+                    return Ok(true);
+                }
+            }
+            let _turn = self.upload.lock().await;
+            self.json(Method::PUT, format!("path={path}"), content).await
+        })
+    }
+
+    fn page<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> Pending<'a, Page> {
+        let after = after.map(|after| format!("&after={}", encode(after))).unwrap_or_default();
+        Box::pin(self.json(Method::GET, format!("prefix={prefix}{after}"), Bytes::new()))
+    }
+
+    fn delete<'a>(&'a self, path: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move { Err(Error::Refused(format!("only the leader may delete {path}"))) })
+    }
+}
