@@ -118,15 +118,15 @@ fuzz: tools-build
 
 # Masters under virtual time and seeded faults: see docs/simulator.md. SCOPE=control adds the control plane to the log, MINUTES=60 searches
 # for longer, OPTIMIZED=1 faster after a longer build, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks
-# that planted bugs are found. SCOPE=probes runs the probes between nodes instead.
+# that planted bugs are found. SCOPE=probes runs the probes between nodes instead, and SCOPE=backups the runs of backups.
 SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator \
 	$(if $(OPTIMIZED),--config chaos/simulator/optimized.toml)
 REPLAY := $(or $(SEED),$(abspath $(PLAN)))
 simulate: tools-build
 ifdef PLANTED
 	$(IN_TREE) chaos/simulator/planted.sh '$(filter-out 1,$(PLANTED))' $(SIMULATOR)
-else ifeq ($(SCOPE),probes)
-	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator probes $(if $(SEED),--from $(SEED) --seeds 1)
+else ifneq ($(filter probes backups,$(SCOPE)),)
+	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator $(SCOPE) $(if $(SEED),--from $(SEED) --seeds 1)
 else
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator \
 		$(if $(REPLAY),$(if $(SHRINK),shrink,replay --trace $(or $(TRACE),events)) '$(REPLAY)',search --scope $(or $(SCOPE),log) --minutes $(or $(MINUTES),5))

@@ -3,6 +3,7 @@
 //! See `docs/simulator.md`.
 
 mod api_address;
+mod backups;
 mod calls;
 mod child;
 mod clients;
@@ -103,6 +104,15 @@ enum Command {
         #[arg(long, default_value_t = 10_000)]
         seeds: u64,
     },
+    /// Run seeds of the protocol of backup runs
+    Backups {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// How many seeds to run
+        #[arg(long, default_value_t = 10_000)]
+        seeds: u64,
+    },
     #[command(hide = true)]
     Child { trace: Detail },
 }
@@ -125,6 +135,7 @@ fn main() -> ExitCode {
         Command::Probes { from, seeds } => {
             Ok(probes::search(from.unwrap_or_else(|| base::random::below(1 << 30) as u64), seeds))
         }
+        Command::Backups { from, seeds } => Ok(backups::search(from, seeds)),
         Command::Child { trace } => child::serve(trace).map(|()| true),
     };
     match passed {

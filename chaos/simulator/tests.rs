@@ -62,6 +62,11 @@ fn probes_between_nodes_break_no_invariant() {
 }
 
 #[test]
+fn seeds_of_backup_runs_violate_no_invariant() {
+    assert_passes(&simulator(&["backups", "--seeds", "200"]));
+}
+
+#[test]
 fn same_seed_of_the_control_plane_prints_the_same_trace() {
     let [first, second] = ["c1", "c1"].map(|seed| simulator(&["replay", seed, "--trace", "writes"]));
     assert!(String::from_utf8_lossy(&first.stderr).contains("Created pods"));

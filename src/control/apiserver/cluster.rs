@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::HeaderValue;
+use http::{HeaderValue, Method};
 use identity::{ReloadableCert, Seal};
 use objects::Status;
 use rustls::ClientConfig;
@@ -51,6 +52,20 @@ pub enum ClusterChange {
         /// Only says whether that is possible.
         dry_run: bool,
     },
+}
+
+/// An authorized request to one of the paths of [`backup_model::api`].
+pub struct StoreRequest<'a> {
+    /// The calling node; `None` for an administrator.
+    pub node: Option<&'a str>,
+    /// The method.
+    pub method: &'a Method,
+    /// The path.
+    pub path: &'a str,
+    /// The query.
+    pub query: base::Query,
+    /// The body, which may have credentials.
+    pub body: Bytes,
 }
 
 /// Information and operations that only the master has. Implemented by the crate `master`.
@@ -110,6 +125,14 @@ pub trait Cluster: Send + Sync + 'static {
     /// The file of a backup on this master.
     fn backup_file(&self, _name: &str) -> Option<PathBuf> {
         None
+    }
+
+    /// Answers a request about the backup store.
+    ///
+    /// # Errors
+    /// 403 and 409 for the request, 424 for an error of the store.
+    fn backup_store<'a>(&'a self, _request: StoreRequest<'a>) -> BoxFuture<'a, Result<Bytes, Status>> {
+        Box::pin(std::future::ready(Err(Status::no_such_path())))
     }
 
     /// The TLS configuration for agents: this master's certificate, and trust in certificates of agents only.

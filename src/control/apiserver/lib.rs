@@ -31,7 +31,7 @@ mod verbs;
 mod scenarios;
 
 pub use crate::http::yaml::documents as yaml_documents;
-pub use cluster::{Cluster, ClusterChange, Readiness};
+pub use cluster::{Cluster, ClusterChange, Readiness, StoreRequest};
 pub use describe::version::api_level;
 pub use insight::{InsightRequest, Permission, Sandbox, Sandboxes, Topic};
 pub use options::Options;

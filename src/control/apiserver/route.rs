@@ -78,6 +78,8 @@ pub enum BarqueApi {
     Policies,
     /// The backups on a master.
     Backups,
+    /// The backup store, its runs and its files.
+    BackupStore,
     /// The questions of `barque why`.
     Why,
     /// Those of `barque plan`.
@@ -116,6 +118,9 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         "/barque/v1/api-address" => return Ok(Route::Barque(BarqueApi::ApiAddress)),
         pod_encryption::PATH => return Ok(Route::Barque(BarqueApi::NetworkEncryption)),
         "/barque/v1/backups" => return Ok(Route::Barque(BarqueApi::Backups)),
+        backup_model::api::STORE | backup_model::api::RUNS | backup_model::api::FILES => {
+            return Ok(Route::Barque(BarqueApi::BackupStore));
+        }
         "/barque/v1/why" => return Ok(Route::Barque(BarqueApi::Why)),
         "/barque/v1/plan" => return Ok(Route::Barque(BarqueApi::Plan)),
         "/barque/v1/history" => return Ok(Route::Barque(BarqueApi::History)),

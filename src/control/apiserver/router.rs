@@ -254,6 +254,10 @@ async fn dispatch(
             let _permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
             within(deadline, Box::pin(barque_api::insight::plan(&context, body, boxed_answer))).await
         }
+        Route::Barque(BarqueApi::BackupStore) => {
+            let _permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
+            within(deadline, Box::pin(barque_api::backup_store::answer(&context, body))).await
+        }
         Route::Barque(which) => {
             let class = if which == BarqueApi::Heartbeat { RequestClass::Heartbeat } else { RequestClass::Read };
             let _permit = api.acquire(class, &context.caller).await?;

@@ -77,6 +77,7 @@ const CATALOG: &[Entry] = &[
     after_indexes(|with| Arc::new(volumes::Snapshots::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::VolumeMoves::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::VolumeAttachments::new(with.context(), with.indexes()))),
+    after_indexes(|with| Arc::new(volumes::Backups::new(with.context(), with.indexes()))),
 ];
 
 /// What controllers are constructed from.

@@ -169,6 +169,19 @@ impl Draft {
         self.edit_with(Some(manager), stored, mutate)
     }
 
+    /// As [`Self::edit`] without validation, for fields that no client may change.
+    ///
+    /// # Errors
+    /// When the object cannot be decoded or encoded.
+    pub fn edit_immutable(&mut self, stored: &Stored, mutate: impl FnOnce(&mut Value)) -> Result<(), Error> {
+        let (kind, old) = (kind_of(stored)?, value_of(stored)?);
+        let mut value = old.clone();
+        mutate(&mut value);
+        managed_fields::track(&kind, Some(&old), &mut value, Manager::CONTROLLERS, &crate::now());
+        self.replace(stored, Object::new(&kind, &value)?);
+        Ok(())
+    }
+
     fn edit_with(
         &mut self,
         manager: Option<Manager<'_>>,

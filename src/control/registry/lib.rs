@@ -17,6 +17,7 @@ pub mod admission;
 mod allocation;
 mod api_address;
 mod attempts;
+pub mod backups;
 mod batch;
 pub mod binding;
 mod certificates;

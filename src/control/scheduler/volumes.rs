@@ -82,6 +82,10 @@ impl<'a> Demand<'a> {
             if claim.metadata.deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
+            let restore = claims::restore_of(claim);
+            if restore == Some(claims::RESTORE_PENDING) {
+                return Err(claims::awaits_restore(name));
+            }
             needs.push(match claims::bound_volume(claim) {
                 Some(volume) => {
                     let Some(volume) = storage.volumes.get(volume) else {
@@ -95,6 +99,10 @@ impl<'a> Demand<'a> {
                         None if is_drained_of_volumes(volume, snapshot) => Need::Following { key, volume },
                         only_with => Need::Bound { claim: &known.1, volume, only_with },
                     }
+                }
+                None if restore.is_some() => {
+                    let class = Some(storage.classes.for_restore(claims::class_of(claim)));
+                    Need::Unbound { class, key, claim, copied: None, suitable: Vec::new(), kept: None }
                 }
                 None => {
                     let class = unbound(claim, name, &storage.classes)?;

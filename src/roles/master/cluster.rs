@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use apiserver::{Cluster, ClusterChange, InsightRequest, Readiness};
+use apiserver::{Cluster, ClusterChange, InsightRequest, Readiness, StoreRequest};
+use bytes::Bytes;
 use consensus::{Consensus, Leadership};
 use futures::future::BoxFuture;
 use http::HeaderValue;
@@ -28,7 +29,7 @@ use crate::health::{self, Monitor};
 use crate::judge::SharedJudge;
 use crate::key_replacement::Replacement;
 use crate::usage::SharedHistory;
-use crate::{insight, join, level, removal, state_size};
+use crate::{backup_store, insight, join, level, removal, state_size};
 
 /// A master whose disk stalls for longer is not live. It is unready much sooner.
 const LIVE_STALL_MAX: Duration = Duration::from_secs(10);
@@ -50,6 +51,7 @@ pub struct Serving {
     seal: Arc<Seal>,
     disk: Arc<Disk>,
     backups: Arc<Backups>,
+    backup_store: backup_store::Api,
     monitor: Arc<Monitor>,
     holder: Arc<Holder>,
     /// Held while the use of a join token is counted.
@@ -58,8 +60,8 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Wires the parts together. `home` is the id of the cluster, the disk of the data folder, the backups, and the
-    /// monitor.
+    /// Wires the parts together. `home` is the id of the cluster, the disk of the data folder, the backups, their
+    /// store, and the monitor.
     pub fn new(
         consensus: Arc<Consensus>,
         store: Store,
@@ -67,9 +69,9 @@ impl Serving {
         observed: Arc<controllers::ControllerStatus>,
         certificates: &Certificates,
         holder: Arc<Holder>,
-        home: (&str, Arc<Disk>, Arc<Backups>, Arc<Monitor>),
+        home: (&str, Arc<Disk>, Arc<Backups>, Arc<backup_store::Service>, Arc<Monitor>),
     ) -> Arc<Self> {
-        let (id, disk, backups, monitor) = home;
+        let (id, disk, backups, backup_store, monitor) = home;
         let (agent_client, front_proxy) =
             (Arc::clone(&certificates.agent_client), Arc::clone(&certificates.front_proxy));
         Arc::new(Self {
@@ -90,6 +92,7 @@ impl Serving {
             front_proxy,
             disk,
             backups,
+            backup_store: backup_store::Api::new(backup_store),
             monitor,
             holder,
             joining: tokio::sync::Mutex::default(),
@@ -204,6 +207,9 @@ impl Cluster for Serving {
         shown["controllers"] =
             json!(self.observed.backlog().map(|backlog| json!({"revision": backlog.revision.0, "busy": backlog.busy})));
         shown["backups"] = self.backups.status();
+        if let Some(overview) = registry::backups::overview(&state) {
+            shown["backup_store"] = json!(overview.facts(base::clock::now()));
+        }
         shown["serving_authority"] = json!(self.authority.serving().and_then(|serving| serving.hash()).ok());
         shown["replaces_keys"] = json!(authorities::read(&state).is_some_and(|record| record.replacing));
         if let Some(facts) = self.holder.facts() {
@@ -280,6 +286,10 @@ impl Cluster for Serving {
         self.backups.file(name)
     }
 
+    fn backup_store<'a>(&'a self, request: StoreRequest<'a>) -> BoxFuture<'a, Result<Bytes, Status>> {
+        Box::pin(self.backup_store.answer(request))
+    }
+
     fn agent_tls(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.agent_client)
     }
@@ -295,6 +305,8 @@ impl Cluster for Serving {
     fn extra_metrics(&self) -> String {
         let facts = serde_json::from_value::<health::Facts>(self.status());
         let health = facts.map(|facts| health::exposition(&facts, &self.id, base::clock::now())).unwrap_or_default();
-        self.consensus.metrics() + &state_size::metrics(&self.store) + &self.disk.metrics() + &health
+        let store =
+            health::backup_store_exposition(registry::backups::overview(&self.store.current()), base::clock::now());
+        self.consensus.metrics() + &state_size::metrics(&self.store) + &self.disk.metrics() + &health + &store
     }
 }

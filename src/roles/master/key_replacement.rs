@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup_model::Settings;
 use consensus::{Consensus, Leadership};
 use futures::StreamExt;
 use identity::signing::SECRET_NAME;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::authorities::{Authorities, Message, fingerprint, read};
+use crate::backup_store::sealed;
 
 /// The most attempts to re-encrypt the keys when others change them meanwhile.
 const ATTEMPTS: u32 = 5;
@@ -208,6 +210,13 @@ impl Replacement {
         let kind = kind::by_kind("v1", "Secret").ok_or_else(|| Status::internal("the kind Secret is unknown"))?;
         managed_fields::track(kind, Some(&old), &mut secret, Manager::API_SERVER, &registry::now());
         writes.put(key, Object::new(kind, &secret).map_err(Status::internal)?);
+        match registry::backups::settings(state) {
+            Some(mut settings) => {
+                settings.sealed = sealed::seal(&seal, &sealed::open(self.authorities.seal(), &settings)?)?;
+                writes.put(Settings::key(), settings.object().map_err(Status::internal)?);
+            }
+            None => writes.preconditions.push(Precondition::Absent(Settings::key())),
+        }
         writes.put(record_key(), record.record(&base::random::uid(), now).map_err(Status::internal)?);
         Ok(writes)
     }

@@ -4,6 +4,7 @@
 
 mod api_address;
 mod authorities;
+mod backup_store;
 pub mod backups;
 mod bootstrap;
 mod certificates;
@@ -52,6 +53,7 @@ use tracing::{info, warn};
 pub use api_address::check_new_api_address;
 pub use apiserver::api_level as kubernetes_version;
 pub use apiserver::audit;
+pub use backup_store::site;
 pub use bootstrap::{enroll, is_joining};
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::backup as consensus_backup;
@@ -277,6 +279,12 @@ async fn serve(
         Arc::clone(&disk),
         (&record, Arc::clone(&authority)),
     );
+    let backup_store = Arc::new(backup_store::Service {
+        store: store.clone(),
+        seal: Arc::clone(&seal),
+        cluster: record.cluster.clone(),
+        scratch: options.dir.join(site::SCRATCH),
+    });
     let monitor = health::Monitor::new(
         &options.dir,
         &options.name,
@@ -299,7 +307,7 @@ async fn serve(
         Arc::clone(&observed),
         &certificates,
         Arc::clone(&holder),
-        (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&monitor)),
+        (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&backup_store), Arc::clone(&monitor)),
     );
 
     // The API server stops after scheduler and controllers: while leadership is transferred, requests in flight still
@@ -336,6 +344,10 @@ async fn serve(
     );
     let following = base::task::spawn("authorities", authorities.follow(store.clone(), stopping.clone()));
     let comparison = base::task::spawn("network", network::compare(options.network, store.clone(), stopping.clone()));
+    let uploading = base::task::spawn(
+        "backup-store",
+        backup_store::run_leader(backup_store, Arc::clone(&backups), consensus.leadership()),
+    );
     let saving = base::task::spawn("backups", backups.keep(record.id, stopping.clone()));
     let losses = base::task::spawn("quorum", quorum::watch(Arc::clone(&consensus), stopping.clone()));
     let monitoring = base::task::spawn("health", monitor.run(Arc::clone(&consensus), stopping.clone()));
@@ -372,6 +384,7 @@ async fn serve(
     serving.drain();
     leading.trigger();
     tenure.join().await;
+    uploading.abort_and_join().await;
     if outcome.is_ok()
         && let Err(error) = consensus.transfer_leadership(tokio::time::Instant::now() + TRANSFER_DEADLINE).await
     {

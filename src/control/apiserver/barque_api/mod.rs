@@ -1,6 +1,7 @@
 //! Barque's own API: status, join, heartbeat, usage, encryption keys. And the other paths that are no resources:
 //! health, version, metrics, OpenID discovery.
 
+pub mod backup_store;
 mod backups;
 mod encryption_keys;
 pub mod insight;
@@ -252,8 +253,9 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     let deadline = Instant::now() + HEARTBEAT_DEADLINE + (interval - heartbeat_interval::DEFAULT) / 2;
     // Without a uid the agent has no Node yet, and only needs the masters: the Node of this name may be another
     // machine's.
-    let mut to_probe = Vec::new();
+    let (mut to_probe, mut backup_runs) = (Vec::new(), Vec::new());
     if !uid.is_empty() {
+        backup_runs = registry::backups::runs_of(&state, &node);
         to_probe =
             context.api.store.heartbeat(NodeHeartbeat { node, uid, probes }, deadline).await.map_err(|error| {
                 Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}"))
@@ -263,6 +265,9 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     let mut answer = json!({"masters": context.api.cluster.masters(), "acceptsUsage": true, "servesPolicies": true});
     if state.level() >= state::level::RUNTIME_HANDLERS {
         answer["enforcesRuntimeHandlers"] = json!(true);
+    }
+    if !backup_runs.is_empty() {
+        answer[backup_model::api::HEARTBEAT_FIELD] = json!(backup_runs);
     }
     if !to_probe.is_empty() {
         answer["probe"] = json!(to_probe);

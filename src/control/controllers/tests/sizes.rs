@@ -42,6 +42,7 @@ async fn every_controller_works_with_objects_at_the_size_limit() {
     in_namespace(cluster, other_workloads).await;
     in_namespace(cluster, claims_of_pods).await;
     in_namespace(cluster, volumes_and_attachments).await;
+    in_namespace(cluster, claim_is_unbound_for_a_restore).await;
     in_namespace(cluster, services_and_addresses).await;
     in_namespace(cluster, node_is_drained_and_removed).await;
     in_namespace(cluster, system_objects).await;
@@ -227,6 +228,26 @@ async fn volumes_and_attachments(cluster: &mut Cluster) {
     cluster.settle_with_failover().await;
     assert_eq!(terminating(cluster, &attachments), 3);
     remove(cluster, [attachments, cluster.keys("persistentvolumes", "")].concat());
+}
+
+async fn claim_is_unbound_for_a_restore(cluster: &mut Cluster) {
+    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/data"},
+        "persistentVolumeReclaimPolicy": "Delete"});
+    let volume = cluster.create(global("v1/PersistentVolume", "former", json!({"spec": spec})));
+    let claim = cluster.create(namespaced("v1/PersistentVolumeClaim", "data", claim_spec()));
+    cluster.settle().await;
+    let subject = backup_model::Subject::claim(&claim, cluster.get(&claim)["metadata"]["uid"].as_str().unwrap());
+    let former =
+        Some(backup_model::restore::Former { volume: "former".into(), node: None, reclaim_policy: "Delete".into() });
+    let restore = Some(backup_model::restore::Restore { id: "abc".into(), former, ..Default::default() });
+    let record = backup_model::Record { restore, ..backup_model::Record::new(subject.clone(), "") };
+    let hidden =
+        [(backup_model::Settings::key(), backup_model::Settings::default().object()), (subject.key(), record.object())];
+    cluster.world.put(hidden.map(|(key, object)| Change::Put { key, object: object.unwrap().into() }).into());
+    cluster.settle().await;
+    assert_eq!(cluster.get(&claim)["status"]["phase"], "Pending");
+    assert_eq!(cluster.get(&volume)["spec"]["persistentVolumeReclaimPolicy"], "Retain");
+    remove(cluster, vec![backup_model::Settings::key(), subject.key(), claim, volume]);
 }
 
 async fn services_and_addresses(cluster: &mut Cluster) {

@@ -224,6 +224,10 @@ fn decide(claim: &PersistentVolumeClaim, volumes: &HashMap<String, Arc<Persisten
             None => tell("FailedBinding", format!("volume {name:?} not found")),
         };
     }
+    // Its former volume is still reserved for it. The scheduler gives it a new one.
+    if placement::claims::restore_of(claim).is_some() {
+        return Step::Nothing;
+    }
     let class = match (placement::claims::class_of(claim), classes.default_name()) {
         (None, Some(default)) => return Step::AssignClass(default.to_owned()),
         (class, _) => class.unwrap_or_default(),

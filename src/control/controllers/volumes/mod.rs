@@ -1,11 +1,12 @@
 //! Volumes: the default storage class, claims that wait for no pod, the life of volumes after their claims, claims of ephemeral
-//! volumes, snapshots, moves to other nodes, and attachments.
+//! volumes, snapshots, moves to other nodes, attachments, and backups.
 //!
 //! Claims that are bound together with a pod are the scheduler's (`scheduler/volumes.rs`). What both bind, they bind by the
 //! rules of `placement::claims`.
 
 mod attachments;
 mod attributes_classes;
+mod backups;
 mod claims;
 mod classes;
 mod ephemeral;
@@ -15,6 +16,7 @@ mod snapshots;
 
 pub(crate) use attachments::VolumeAttachments;
 pub(crate) use attributes_classes::AttributesClassProtection;
+pub(crate) use backups::Backups;
 pub(crate) use claims::Claims;
 pub(crate) use classes::StorageClasses;
 pub(crate) use ephemeral::EphemeralClaims;

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use objects::managed_fields::{self, Manager};
-use objects::{Key, Object, Resource};
+use objects::{Key, Resource};
 use placement::claims::{MOVE_TO, MoveState};
-use registry::{Draft, kind_of, value_of};
+use registry::{Draft, value_of};
 use state::{Event, EventKind, State, Stored};
 
 use super::{CLAIMS, VOLUMES};
@@ -91,11 +90,7 @@ impl VolumeMoves {
             }
             Step::Give(to) => {
                 // The data of a volume have one node, which clients cannot change: that is why nothing validates this write.
-                let (kind, old) = (kind_of(stored)?, value_of(stored)?);
-                let mut value = old.clone();
-                placement::claims::give_to(&mut value, &to);
-                managed_fields::track(&kind, Some(&old), &mut value, Manager::CONTROLLERS, &registry::now());
-                draft.replace(stored, Object::new(&kind, &value)?);
+                draft.edit_immutable(stored, |volume| placement::claims::give_to(volume, &to))?;
                 if let Some(claim) = claim.filter(|_| wanted == Some(to.as_str())) {
                     draft.edit(claim, |value| {
                         if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {

@@ -113,7 +113,9 @@ impl Engine {
         if found.iter().any(|claim| claims::bound_volume(claim).is_none()) {
             return true;
         }
-        if found.len() < pod.info.claims.len() {
+        // A restore is about to unbind a claim.
+        let is_held = found.iter().any(|claim| claims::restore_of(claim) == Some(claims::RESTORE_PENDING));
+        if is_held || found.len() < pod.info.claims.len() {
             self.mirror.queue.park(&pod.stored.key, false);
         } else {
             self.mirror.queue.remove(&pod.stored.key);

@@ -156,7 +156,7 @@ impl Backups {
     pub async fn make(self: &Arc<Self>) -> Result<String, String> {
         // An old state under today's date would pass for the newest backup.
         let made = match self.consensus.read_barrier(tokio::time::Instant::now() + store::DEADLINE).await {
-            Ok(()) => self.write_on_thread().await,
+            Ok(()) => self.on_thread(Self::write).await,
             Err(error) => Err(format!("this master's state may be out of date: {error}")),
         };
         match &made {
@@ -170,7 +170,23 @@ impl Backups {
         made
     }
 
-    async fn write_on_thread(self: &Arc<Self>) -> Result<String, String> {
+    /// Writes a backup of this master's present state and the keys that open it, for the backup store.
+    pub(crate) async fn export(self: &Arc<Self>, backup: PathBuf, keys: PathBuf) -> Result<(), String> {
+        self.on_thread(move |own| {
+            let remains = own.consensus.remains();
+            let needed = authorities::fingerprint(&remains.state, &own.authority).map_err(|error| error.to_string())?;
+            let candidates = [own.authority.newest(), Authority::import(own.authority.export())];
+            let fitting = candidates.iter().find(|one| one.fingerprint().is_ok_and(|it| it == needed));
+            fitting.ok_or("the cluster's keys are being replaced")?.write(&keys).map_err(|error| error.to_string())?;
+            own.write_file(&backup, &own.head(&remains, needed, base::clock::now()), &remains)
+        })
+        .await
+    }
+
+    async fn on_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        write: impl FnOnce(&Self) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
         let turn = Arc::clone(&self.making).lock_owned().await;
         let (own, (done, made)) = (Arc::clone(self), oneshot::channel());
         // A thread of its own: the process can end meanwhile.
@@ -178,7 +194,7 @@ impl Backups {
             // On Linux this is the priority of the calling thread alone: requests and heartbeats come first. Without it a backup
             // only disturbs more.
             let _ = rustix::process::setpriority_process(None, NICE);
-            let written = own.write();
+            let written = write(&own);
             drop(turn);
             // The caller may have gone.
             let _ = done.send(written);

@@ -58,6 +58,8 @@ pub struct Facts {
     pub disk: DiskFacts,
     /// Its backups; the first release makes none.
     pub backups: Option<BackupFacts>,
+    /// The backup store, if one was configured.
+    pub backup_store: Option<backup_model::StoreFacts>,
     /// Facts that releases before `barque status --check` do not report.
     pub health: Option<Health>,
     /// The floating address of the API, if the cluster has one.

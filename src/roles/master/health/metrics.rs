@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use backup_model::{Overview, Summary, Task};
 use identity::Epoch;
 use identity::epoch::founded_as;
 use jiff::Timestamp;
@@ -51,6 +52,44 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
         "Whether evictions are paused because most nodes are unreachable",
         facts.evictions_held,
     );
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = encode_registry(&mut text, &gauges.0);
+    text
+}
+
+/// The metrics of the backup store. The state's series have empty labels, and deleted claims have none.
+pub fn backup_store_exposition(store: Option<Overview>, now: Timestamp) -> String {
+    let Some(store) = store else { return String::new() };
+    let mut gauges = Gauges(Registry::with_prefix("barque_backup_store"));
+    gauges.one("enabled", "Whether backups to a store are enabled", store.enabled);
+    let is_superseded = store.enabled && store.superseded_by.is_some();
+    gauges.one("superseded", "Whether another cluster has taken the store over", is_superseded);
+    let subjects = || store.subjects.iter().filter(|one| one.deleted.is_none());
+    let labels = |one: &Summary| {
+        vec![("namespace", one.subject.namespace.clone()), ("persistentvolumeclaim", one.subject.name.clone())]
+    };
+    let mut each = |name: &str, help: &str, value: &dyn Fn(&Summary) -> Option<u64>| {
+        gauges.family(name, help, subjects().map(|one| (labels(one), value(one).unwrap_or(0))));
+    };
+    each("last_backup_seconds", "Unix time of the newest backup, or 0", &|it| {
+        Some(unix(Some(it.last_backup.as_ref()?.time)))
+    });
+    each("last_drill_seconds", "Unix time of the last drill that passed, or 0", &|it| {
+        Some(unix(Some(it.last_drill.as_ref()?.time)))
+    });
+    each("restore_seconds", "Duration of that drill's restore, or 0", &|it| {
+        Some(it.last_drill.as_ref()?.millis.div_ceil(1_000))
+    });
+    each("size_bytes", "Size of the files in the newest backup", &|it| Some(it.last_backup.as_ref()?.bytes));
+    each("live", "Whether the newest backup is of live files, without a dump", &|it| Some(it.is_live().into()));
+    each("overdue", "Whether a scheduled backup is more than six hours late", &|it| Some(it.is_overdue(now).into()));
+    let failed = subjects().flat_map(|one| {
+        [Task::Backup, Task::Drill, Task::Prune, Task::Restore].map(|task| {
+            ([labels(one), vec![("task", task.name().to_owned())]].concat(), one.failures.contains_key(&task).into())
+        })
+    });
+    gauges.family("failed", "Whether the last run of a task failed", failed);
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode_registry(&mut text, &gauges.0);

@@ -1,0 +1,71 @@
+//! The settings and the records of the backup store in the state.
+
+use std::sync::Arc;
+
+use backup_model::restore::{Former, Restore};
+use backup_model::{Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use objects::Key;
+use placement::claims;
+use state::{State, Stored, Term};
+
+/// The settings; `None` if no store was ever configured.
+pub fn settings(state: &State) -> Option<Settings> {
+    state.get(&Settings::key())?.decode().ok()
+}
+
+/// The record of a subject; an empty one if it has none for this store.
+///
+/// # Errors
+/// When the stored one cannot be decoded.
+pub fn record(state: &State, settings: &Settings, subject: &Subject) -> Result<Record, objects::Error> {
+    let stored: Option<Record> = state.get(&subject.key()).map(|stored| stored.decode()).transpose()?;
+    Ok(stored
+        .filter(|record| record.store == settings.id)
+        .unwrap_or_else(|| Record::new(subject.clone(), &settings.id)))
+}
+
+/// The records of all claims that have had this name.
+pub fn records_named(state: &State, namespace: &str, name: &str) -> Vec<Record> {
+    let prefix = Subject::claim(&Key::new(RECORDS, namespace, name), "").key();
+    let named = state.list_from(prefix.clone()).take_while(|stored| stored.key.name.starts_with(&*prefix.name));
+    named.filter_map(|stored| stored.decode().ok()).collect()
+}
+
+/// The names of an executor's runs.
+pub fn runs_of(state: &State, executor: &str) -> Vec<String> {
+    let assigned = state.find(&RECORDS.into(), "", Term::Label(EXECUTOR_LABEL, executor)).map(summary);
+    assigned.filter_map(|one| Some(backup_model::api::run_name(&one.subject, &one.run.as_ref()?.id))).collect()
+}
+
+/// The records of the claims that are being restored from a subject's backups.
+pub fn restoring_from(state: &State, source: &Subject) -> Vec<Arc<Summary>> {
+    state.find(&RECORDS.into(), "", Term::Label(SOURCE_LABEL, &source.id())).map(summary).collect()
+}
+
+/// The store and all its records.
+pub fn overview(state: &State) -> Option<Overview> {
+    Some(Overview::new(settings(state)?, state.list(&RECORDS.into()).map(|stored| (*summary(stored)).clone())))
+}
+
+/// A restore into a claim. If it replaces a `previous` one, the claim's present volume is that one's, and has no data.
+pub fn new_restore(
+    state: &State,
+    claim: &PersistentVolumeClaim,
+    previous: Option<Restore>,
+    source: &Subject,
+    backup: Backup,
+) -> Restore {
+    let present = || {
+        let name = claims::bound_volume(claim)?;
+        let volume = state.get(&Key::new("persistentvolumes", "", name))?.typed::<PersistentVolume>().ok()?;
+        let reclaim_policy = volume.spec.as_ref()?.persistent_volume_reclaim_policy.clone()?;
+        Some(Former { volume: name.to_owned(), node: claims::local_node(&volume).map(str::to_owned), reclaim_policy })
+    };
+    let former = previous.map_or_else(present, |previous| previous.former);
+    Restore { id: base::random::suffix(8), source: source.clone(), backup, former, ..Restore::default() }
+}
+
+fn summary(stored: &Arc<Stored>) -> Arc<Summary> {
+    stored.summary(|stored| stored.decode::<Record>().unwrap_or_default().into())
+}

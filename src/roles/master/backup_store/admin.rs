@@ -1,0 +1,165 @@
+//! The requests of `barque backup` and `barque restore`.
+
+use std::sync::Arc;
+
+use backup_model::api::{ClaimName, Request, RestoreRequest, Selection};
+use backup_model::restore::{self, Restore};
+use backup_model::schedule::Timetable;
+use backup_model::{Record, Subject, Task, text};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use objects::quantity::Quantity;
+use objects::{Key, Status};
+use placement::claims;
+use registry::backups;
+use serde_json::{Value, json};
+use state::{State, Stored, Term};
+
+use super::configure::{configure, replace_credentials};
+use super::namespaces::Downloads;
+use super::service::{Opened, Service, refused};
+
+const CLAIMS: &str = "persistentvolumeclaims";
+const VOLUMES: &str = "persistentvolumes";
+/// The records in one transaction.
+const RECORDS_MAX: usize = 8;
+
+pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, request: Request) -> Result<Value, Status> {
+    let first_subject = |records: Vec<Record>| json!(records.first().map(|record| &record.subject));
+    Ok(match request {
+        Request::Configure(wanted) => json!(configure(service, *wanted).await?),
+        Request::Credentials(credentials) => json!(replace_credentials(service, credentials).await?),
+        Request::Check => json!(service.check_owner(&service.open().await?).await?),
+        Request::Enable(enabled) => {
+            let switch = |opened: &mut Opened| {
+                opened.settings.enabled = enabled;
+                Ok(Vec::new())
+            };
+            service.update(&switch).await.map(|_| Value::Null)?
+        }
+        Request::Run(task, selection) => json!(request_runs(service, task, &selection).await?),
+        Request::Records(None) => json!([service.open().await?.record(&Subject::STATE)?]),
+        Request::Records(Some(claim)) => {
+            json!(backups::records_named(&service.open().await?.state, &claim.namespace, &claim.name))
+        }
+        Request::Password(subject) => json!(service.open().await?.recovery.key.password(&subject)),
+        Request::Restore(wanted) => first_subject(service.update(&|opened| begin_restore(opened, &wanted)).await?),
+        Request::CancelRestore(claim) => first_subject(service.update(&|opened| cancel_restore(opened, &claim)).await?),
+        Request::Namespace(name, at) => json!(namespaces.get(service, name, at).await?),
+    })
+}
+
+async fn request_runs(service: &Service, task: Task, selection: &Selection) -> Result<Vec<Subject>, Status> {
+    let Opened { state, settings, .. } = service.open().await?;
+    let overview = backups::overview(&state);
+    if let Some(overview) = overview.as_ref().filter(|_| !settings.is_active()) {
+        return Err(refused(format!("{} See `barque backup enable --help`", overview.headline())));
+    }
+    let is_scheduled = |stored: &&Arc<Stored>| {
+        stored.typed::<PersistentVolumeClaim>().is_ok_and(|claim| {
+            claims::bound_or_lost_volume(&claim).is_some() && !matches!(Timetable::of_claim(&claim), Timetable::Never)
+        })
+    };
+    let subjects = match selection {
+        Selection::State => vec![Subject::STATE],
+        Selection::Claim(name) => vec![find_claim(&state, name)?.0],
+        Selection::Claims(namespace) => {
+            let mut all: Vec<Subject> = match task {
+                Task::Prune => overview.into_iter().flat_map(|it| it.subjects).map(|one| one.subject).collect(),
+                _ => state
+                    .list(&CLAIMS.into())
+                    .filter(is_scheduled)
+                    .map(|it| Subject::claim(&it.key, &it.meta().uid))
+                    .collect(),
+            };
+            all.retain(|one| !one.is_state() && namespace.as_ref().is_none_or(|name| *name == one.namespace));
+            all
+        }
+    };
+    let request = |mut record: Record| {
+        record.requested.insert(task);
+        record
+    };
+    for some in subjects.chunks(RECORDS_MAX) {
+        service.update(&|opened| some.iter().map(|subject| opened.record(subject).map(request)).collect()).await?;
+    }
+    Ok(subjects)
+}
+
+fn find_claim(
+    state: &State,
+    ClaimName { namespace, name }: &ClaimName,
+) -> Result<(Subject, Arc<PersistentVolumeClaim>), Status> {
+    match state.get(&Key::new(CLAIMS, namespace, name)) {
+        None => Err(refused(format!("claim {namespace}/{name} not found: check its name and -n"))),
+        Some(stored) if stored.meta().deleting => Err(refused(format!(
+            "claim {namespace}/{name} is being deleted: wait until it is gone, or restore with --as"
+        ))),
+        Some(stored) => {
+            Ok((Subject::claim(&stored.key, &stored.meta().uid), stored.typed().map_err(Status::internal)?))
+        }
+    }
+}
+
+/// The records of the target and, if that is another, of the source.
+fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>, Status> {
+    let (subject, claim) = find_claim(&opened.state, &wanted.target)?;
+    let (mut target, mut source) = (opened.record(&subject)?, opened.record(&wanted.source)?);
+    let backup = source.backups.iter().find(|backup| backup.snapshot == wanted.snapshot && !source.subject.is_state());
+    let backup = backup.ok_or_else(|| refused("the backup has expired: see `barque backup list`"))?.clone();
+    restore::check_target(&claim, &source.template, &backup, wanted.size).map_err(refused)?;
+    let previous = target.restore.take();
+    if previous.is_none() {
+        check_capacity(&opened.state, &claim, wanted.size)?;
+    }
+    let size = wanted.size.or(previous.as_ref().and_then(|previous| previous.size));
+    let is_repeated = |previous: &Restore| {
+        (&previous.backup, previous.size) == (&backup, size) && !previous.is_cancelled && target.failures.is_empty()
+    };
+    let restore = match previous {
+        Some(previous) if is_repeated(&previous) => Restore { awaits_nodes: None, ..previous },
+        previous => {
+            // The run of another restore must not complete this one.
+            (target.run, target.restored) = (None, None);
+            target.failures.clear();
+            Restore { size, ..backups::new_restore(&opened.state, &claim, previous, &source.subject, backup) }
+        }
+    };
+    target.restore = Some(restore);
+    source.restores += 1;
+    Ok([target].into_iter().chain((source.subject != subject).then_some(source)).collect())
+}
+
+/// Refuses to stop the pods of a claim if no node could reserve its second volume.
+fn check_capacity(state: &State, claim: &PersistentVolumeClaim, size: Option<i64>) -> Result<(), Status> {
+    let reserved =
+        |volume: &Arc<Stored>| volume.typed::<PersistentVolume>().map_or(0, |it| claims::reserved_bytes(&it));
+    let present =
+        claims::bound_volume(claim).and_then(|name| state.get(&Key::new(VOLUMES, "", name))).map_or(0, reserved);
+    let available = |node: &Arc<Stored>| {
+        let capacity: Quantity =
+            node.typed::<Node>().ok()?.status.as_ref()?.allocatable.as_ref()?.get(claims::ROOM)?.0.parse().ok()?;
+        let volumes = state.find(&VOLUMES.into(), "", Term::Label(claims::NODE_LABEL, &node.key.name));
+        Some(volumes.map(reserved).fold(capacity.to_bytes(), i64::saturating_sub))
+    };
+    let needed = size.unwrap_or(present);
+    if present == 0 || state.list(&"nodes".into()).any(|node| available(node) >= Some(needed)) {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "no node has {} available for the new volume of claim {}, beside its present one: add a node, raise volumesSize, \
+         or scale its workload to zero and delete the claim first",
+        text::size(needed.unsigned_abs()),
+        claim.metadata.name.as_deref().unwrap_or_default()
+    )))
+}
+
+fn cancel_restore(opened: &Opened, claim: &ClaimName) -> Result<Vec<Record>, Status> {
+    let (subject, _) = find_claim(&opened.state, claim)?;
+    let mut record = opened.record(&subject)?;
+    let restore = record.restore.as_mut().ok_or_else(|| refused(format!("claim {subject} is not being restored")))?;
+    if restore.former.is_none() {
+        return Err(refused(format!("claim {subject} has no former volume to return to: delete the claim instead")));
+    }
+    restore.is_cancelled = true;
+    Ok(vec![record])
+}

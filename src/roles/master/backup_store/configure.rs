@@ -1,0 +1,151 @@
+//! `barque backup enable` and `barque backup credentials`.
+
+use backup_model::api::Configuration;
+use backup_model::credentials::Credentials;
+use backup_model::{BackupKey, Location, Owner, Ownership, Recovery, Retention, Settings, Subject};
+use identity::epoch::founded_as;
+use objects::Status;
+use registry::backups;
+use state::State;
+
+use super::service::{Opened, Service, refused, store_error};
+use super::{catalog, owners, sealed};
+
+/// Checks a store, claims it, and saves its settings. A new store stays disabled until its recovery file is written.
+pub(super) async fn configure(service: &Service, wanted: Configuration) -> Result<Recovery, Status> {
+    let (state, cluster) = (service.state().await?, service.cluster.as_str());
+    if state.level() < state::level::BACKUP_STORE {
+        return Err(refused(
+            "backups to a store need cluster level 3: upgrade all machines, and run `barque upgrade finish`",
+        ));
+    }
+    if wanted.policy.retention.total() > Retention::TOTAL_MAX {
+        return Err(refused(format!("the --keep flags may add up to {} backups at most", Retention::TOTAL_MAX)));
+    }
+    let known = backups::settings(&state);
+    let current = known.as_ref().map(|settings| sealed::open(&service.seal, settings)).transpose()?;
+    let bucket = bucket::open(&wanted.store).map_err(store_error)?;
+    let owner = owners::read(&*bucket).await.map_err(store_error)?;
+    let has_backups = !bucket.page("state/", None).await.map_err(store_error)?.files.is_empty();
+    let key = choose_key(cluster, &wanted, current.as_ref(), owner.as_ref(), has_backups).map_err(refused)?;
+    let id = key.id();
+    let same = known.filter(|known| known.id == id);
+    if same.is_none() {
+        check_replaceable(&state)?;
+    }
+    let conditional_writes = bucket.probe().await.map_err(store_error)?;
+    let relation = |owner: &Owner| owner.ownership(cluster, &id, same.as_ref().map_or(0, |known| known.ownership));
+    let owner = match owner {
+        Some(owner) if relation(&owner) == Ownership::Own => owner,
+        Some(owner) if relation(&owner) == Ownership::Lost && owner.cluster != cluster && !wanted.take_over => owner,
+        owner => owners::succeed(&*bucket, owner.map_or(0, |it| it.number), cluster, &id).await.map_err(store_error)?,
+    };
+    if relation(&owner) != Ownership::Own {
+        return Err(refused(format!(
+            "the store belongs to {}, another copy of this cluster: choose another prefix, or pass --take-over to stop \
+             that copy's backups",
+            owner.cluster
+        )));
+    }
+    let recovery = Recovery { format: Recovery::FORMAT, cluster: founded_as(cluster).into(), store: wanted.store, key };
+    let settings = Settings {
+        id,
+        location: recovery.store.location.to_string(),
+        sealed: sealed::seal(&service.seal, &recovery)?,
+        enabled: same.is_some_and(|known| known.enabled),
+        conditional_writes,
+        ownership: owner.number,
+        superseded_by: None,
+        policy: wanted.policy,
+    };
+    if !service.put(&state, vec![(Settings::key(), settings.object().map_err(Status::internal)?)]).await? {
+        return Err(refused("the store's settings were changed at the same time: repeat the command"));
+    }
+    if has_backups && service.open().await?.record(&Subject::STATE)?.backups.is_empty() {
+        import_catalog(service, &recovery, &settings).await?;
+    }
+    Ok(recovery)
+}
+
+/// Takes the records from the newest state in a store that this cluster has used before, or they would be lost.
+async fn import_catalog(service: &Service, recovery: &Recovery, settings: &Settings) -> Result<(), Status> {
+    let (_, listed) = catalog::survey(recovery).await.map_err(refused)?;
+    let Some(newest) = catalog::newest_state(&service.scratch, recovery, &listed).await.map_err(refused)? else {
+        return Ok(());
+    };
+    // The state's record comes last: without it, the next attempt imports again.
+    for record in catalog::records(&newest, settings, &listed).map_err(Status::internal)?.into_values().rev() {
+        service.update(&|_| Ok(vec![record.clone()])).await?;
+    }
+    Ok(())
+}
+
+/// The key that the store has, or a new one for an unused store.
+fn choose_key(
+    cluster: &str,
+    wanted: &Configuration,
+    current: Option<&Recovery>,
+    owner: Option<&Owner>,
+    has_backups: bool,
+) -> Result<BackupKey, String> {
+    let location = &wanted.store.location;
+    if let Some(other) = owner.filter(|owner| founded_as(&owner.cluster) != founded_as(cluster)) {
+        return Err(format!("{location} belongs to another cluster ({}): choose another prefix", other.cluster));
+    }
+    let fits = |known: &&Recovery| match owner {
+        Some(owner) => owner.key == known.key.id(),
+        None => has_backups && known.store.location == *location && known.cluster == founded_as(cluster),
+    };
+    let key = match current.into_iter().chain(&wanted.existing).find(fits) {
+        Some(known) => known.key.clone(),
+        None if has_backups => {
+            return Err(format!(
+                "{location} has backups with another key: pass their recovery file, or choose another prefix"
+            ));
+        }
+        None => BackupKey::new(base::random::bytes()),
+    };
+    if wanted.existing.as_ref().is_some_and(|file| file.key != key) {
+        return Err(
+            "the recovery file has the key of other backups, and is not overwritten: choose another file".into()
+        );
+    }
+    Ok(key)
+}
+
+/// Another store replaces the catalog, so a mistyped prefix must not be enough.
+fn check_replaceable(state: &State) -> Result<(), Status> {
+    match backups::overview(state) {
+        Some(store) if store.subjects.iter().any(|one| one.restore.is_some()) => {
+            Err(refused("claims are being restored from the present store: see `barque backup list`"))
+        }
+        Some(store) if store.enabled => Err(refused(format!(
+            "backups go to {}: to start again with an empty or another store, run `barque backup disable` first",
+            store.location
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Replaces the credentials, if the new ones work.
+pub(super) async fn replace_credentials(service: &Service, credentials: Credentials) -> Result<Recovery, Status> {
+    let Opened { mut recovery, settings, .. } = service.open().await?;
+    if let Location::Directory { .. } = recovery.store.location {
+        return Err(refused("the store is a directory, which has no credentials"));
+    }
+    recovery.store.credentials = Some(credentials);
+    let bucket = bucket::open(&recovery.store).map_err(store_error)?;
+    if owners::read(&*bucket).await.map_err(store_error)?.is_none_or(|owner| owner.key != settings.id) {
+        return Err(refused(
+            "with these credentials the bucket does not have this cluster's backups: check their account",
+        ));
+    }
+    bucket.probe().await.map_err(store_error)?;
+    let replace = |opened: &mut Opened| {
+        opened.recovery.store.credentials.clone_from(&recovery.store.credentials);
+        opened.settings.sealed = sealed::seal(&service.seal, &opened.recovery)?;
+        Ok(Vec::new())
+    };
+    service.update(&replace).await?;
+    Ok(recovery)
+}

@@ -1,0 +1,129 @@
+//! The runs of the leader: backups and drills of the state, and all prunes. They end with its tenure, and the next leader
+//! begins them again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup_model::api::Report;
+use backup_model::job::{Data, Operation};
+use backup_model::{Backup, JobError, LEADER, Outcome, RECORDS, Record, Run, Task};
+use base::{Backoff, Shutdown, TaskGroup};
+use consensus::Leadership;
+use futures::{StreamExt, TryStreamExt};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::service::{Opened, Service};
+use super::state_files::{StateFiles, run_job};
+use crate::backups::{self, Backups};
+
+const DELETIONS_AT_ONCE: usize = 8;
+
+/// Does the leader's runs in each tenure of this master.
+pub(crate) async fn run(service: Arc<Service>, backups: Arc<Backups>, mut leadership: watch::Receiver<Leadership>) {
+    // It exists only after a crash or an earlier run.
+    let _ = std::fs::remove_dir_all(&service.scratch);
+    while let Ok(tenure) = leadership.wait_for(|now| matches!(now, Leadership::Leader { .. })).await.map(|now| *now) {
+        tokio::select! {
+            _ = leadership.wait_for(|now| *now != tenure) => {}
+            _ = futures::future::join(check_owner(&service), dispatch(&service, &backups)) => {}
+        }
+    }
+}
+
+/// A cluster that comes back after it was restored elsewhere learns that here, before its next backup is due.
+async fn check_owner(service: &Service) {
+    if registry::backups::settings(&service.store.current()).is_some_and(|settings| settings.is_active())
+        && let Ok(opened) = service.open().await
+        && let Err(status) = service.check_owner(&opened).await
+    {
+        warn!(reason = status.message, "failed to confirm ownership of the backup store");
+    }
+}
+
+async fn dispatch(service: &Arc<Service>, backups: &Arc<Backups>) {
+    let (tasks, mut running) = (TaskGroup::new("backup-store"), BTreeMap::new());
+    loop {
+        let state = service.store.current();
+        let names = registry::backups::runs_of(&state, LEADER);
+        running.retain(|name, _| names.contains(name));
+        for name in names {
+            running.entry(name.clone()).or_insert_with(|| {
+                let (revocation, service, backups) = (Shutdown::new(), Arc::clone(service), Arc::clone(backups));
+                let revoked = revocation.stopping();
+                tasks.spawn("run", async move {
+                    revoked.unless(Box::pin(perform(&service, &backups, &name))).await;
+                });
+                revocation.trigger_on_drop()
+            });
+        }
+        let mut changes = service.store.watch(RECORDS, state.revision());
+        drop(state);
+        // After an error too, the state is read again.
+        let _ = changes.next().await;
+    }
+}
+
+async fn perform(service: &Service, backups: &Arc<Backups>, name: &str) {
+    let work = async {
+        let opened = service.open().await.map_err(|status| status.message)?;
+        let record = opened.record_of_run(LEADER, name).map_err(|status| status.message)?;
+        service.check_owner(&opened).await.map_err(|status| status.message)?;
+        // A job may take hours, and must not keep an old state in memory.
+        let opened = Opened { state: state::State::default(), ..opened };
+        match (&record.run, record.backups.last()) {
+            (Some(run @ Run { task: Task::Backup, .. }), _) => back_up(service, backups, &opened, &record, run).await,
+            (Some(Run { task: Task::Drill, .. }), Some(newest)) => drill(service, &opened, newest).await,
+            (Some(Run { task: Task::Prune, .. }), _) => prune(&opened, &record).await,
+            _ => Err("the leader cannot do this run".to_owned().into()),
+        }
+    };
+    let report = Report::Finished(work.await);
+    let mut backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(10));
+    while service.report(LEADER, name, report.clone()).await.is_err() {
+        backoff.wait().await;
+    }
+}
+
+async fn back_up(
+    service: &Service,
+    backups: &Arc<Backups>,
+    opened: &Opened,
+    record: &Record,
+    run: &Run,
+) -> Result<Outcome, JobError> {
+    let files = StateFiles::create(&service.scratch)?;
+    backups.export(files.backup(), files.keys()).await?;
+    let (source, parent) = (Data::Directory(files.0.clone()), record.parent().map(|parent| parent.snapshot.clone()));
+    let operation = Operation::Backup { source, parent, time: run.started };
+    Ok(Outcome::BackedUp(run_job(&opened.recovery, &record.subject, record.generation, operation).await?.into(), None))
+}
+
+/// Downloads the state, loads it, and decrypts every Secret.
+async fn drill(service: &Service, opened: &Opened, backup: &Backup) -> Result<Outcome, JobError> {
+    let started = Instant::now();
+    let files = StateFiles::download(&service.scratch, &opened.recovery, backup).await?;
+    base::blocking(move || backups::verify(&files.backup(), Some(&files.keys()))).await?;
+    Ok(Outcome::Drilled { millis: started.elapsed().as_millis() as u64, written: true })
+}
+
+/// Prunes the current repository. A damaged one stays as it is, and is deleted when its last backup has expired.
+async fn prune(opened: &Opened, record: &Record) -> Result<Outcome, JobError> {
+    let bucket = opened.bucket().map_err(|status| status.message)?;
+    for generation in record.unused_generations() {
+        let files =
+            bucket.list(&format!("{}/{generation}/", record.subject.path())).await.map_err(|it| it.to_string())?;
+        let deletions: Vec<_> = files.iter().map(|(path, _)| bucket.delete(path)).collect();
+        let deleted = futures::stream::iter(deletions).buffer_unordered(DELETIONS_AT_ONCE).try_collect::<()>();
+        deleted.await.map_err(|error| error.to_string())?;
+    }
+    if record.parent().is_some() {
+        let current = record.backups.iter().filter(|backup| backup.generation == record.generation);
+        let kept = current.flat_map(Backup::snapshots).cloned().collect();
+        let operation = Operation::Prune { kept, expired: record.expired.iter().cloned().collect() };
+        run_job(&opened.recovery, &record.subject, record.generation, operation).await?;
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,57 @@
+//! A master's part in backups to a store: it holds the credentials, answers administrators and nodes, and as the leader
+//! backs up the state and prunes. The backup controller decides what runs when.
+
+mod admin;
+mod catalog;
+mod configure;
+mod leader;
+mod namespaces;
+mod nodes;
+mod owners;
+pub(crate) mod sealed;
+mod service;
+pub mod site;
+mod state_files;
+
+use std::sync::Arc;
+
+use apiserver::StoreRequest;
+use backup_model::api::{FILES, RUNS, STORE};
+use bytes::Bytes;
+use http::Method;
+use objects::Status;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+pub(crate) use leader::run as run_leader;
+pub(crate) use service::Service;
+
+/// The answers to the paths of [`backup_model::api`].
+pub(crate) struct Api {
+    service: Arc<Service>,
+    namespaces: namespaces::Downloads,
+}
+
+impl Api {
+    pub fn new(service: Arc<Service>) -> Self {
+        Self { service, namespaces: namespaces::Downloads::default() }
+    }
+
+    pub async fn answer(&self, request: StoreRequest<'_>) -> Result<Bytes, Status> {
+        let (service, run) = (&self.service, request.query.get("run").unwrap_or_default());
+        let answer = match (request.path, request.method, request.node) {
+            (FILES, ..) => return nodes::files(service, &request).await,
+            (STORE, &Method::GET, None) => json!(registry::backups::overview(&service.state().await?)),
+            (STORE, &Method::POST, None) => admin::answer(service, &self.namespaces, decode(&request.body)?).await?,
+            (RUNS, &Method::GET, Some(node)) => json!(nodes::assignment(service, node, run).await?),
+            (RUNS, &Method::POST, Some(node)) => json!(service.report(node, run, decode(&request.body)?).await?),
+            _ => return Err(Status::new(405, "MethodNotAllowed", "this caller cannot use this method here")),
+        };
+        Ok(answer.to_string().into())
+    }
+}
+
+/// The body may have credentials, so the error does not quote it.
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
+    serde_json::from_slice(body).map_err(|_| Status::bad_request("invalid request body: use the masters' release"))
+}

@@ -1,0 +1,170 @@
+//! What all parts of this module share: access to the store, and conditional writes of its settings and records.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use backup_model::api::{Report, parse_run_name};
+use backup_model::{Ownership, Record, Recovery, Settings, Subject, Task};
+use bucket::Bucket;
+use identity::Seal;
+use objects::{Key, Object, Status};
+use registry::backups;
+use state::{Change, Origin, Precondition, State};
+use store::Store;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::{owners, sealed};
+
+/// The attempts at a write that conflicts with others.
+const ATTEMPTS: usize = 20;
+
+/// The backup store on one master.
+pub(crate) struct Service {
+    pub store: Store,
+    pub seal: Arc<Seal>,
+    /// The cluster's id, with its epoch.
+    pub cluster: String,
+    /// The directory for backups of the state while they are uploaded or read.
+    pub scratch: PathBuf,
+}
+
+/// The store as of one state.
+pub(super) struct Opened {
+    pub state: State,
+    pub settings: Settings,
+    pub recovery: Recovery,
+}
+
+impl Opened {
+    pub fn bucket(&self) -> Result<Box<dyn Bucket>, Status> {
+        bucket::open(&self.recovery.store).map_err(store_error)
+    }
+
+    pub fn record(&self, subject: &Subject) -> Result<Record, Status> {
+        backups::record(&self.state, &self.settings, subject).map_err(Status::internal)
+    }
+
+    /// The record that has the run of this name and executor.
+    pub fn record_of_run(&self, executor: &str, name: &str) -> Result<Record, Status> {
+        let ended = || refused("the run has ended or was revoked");
+        let (subject, id) = parse_run_name(name).ok_or_else(ended)?;
+        Some(self.record(&subject)?).filter(|record| record.run_of(id, executor).is_some()).ok_or_else(ended)
+    }
+}
+
+impl Service {
+    /// A state with every acknowledged write.
+    pub(super) async fn state(&self) -> Result<State, Status> {
+        self.store.fresh(Instant::now() + store::DEADLINE).await.map_err(|error| Status::unavailable(error.to_string()))
+    }
+
+    pub(super) async fn open(&self) -> Result<Opened, Status> {
+        let state = self.state().await?;
+        let missing = || refused("this cluster has no backup store: see `barque backup enable --help`");
+        let settings = backups::settings(&state).ok_or_else(missing)?;
+        Ok(Opened { recovery: sealed::open(&self.seal, &settings)?, state, settings })
+    }
+
+    /// Writes objects on the condition that they are as in `state`. Returns false if one has changed.
+    pub(super) async fn put(&self, state: &State, objects: Vec<(Key, Object)>) -> Result<bool, Status> {
+        let unchanged = |key: Key| match state.get(&key) {
+            Some(stored) => Precondition::Unchanged { key, revision: stored.revision },
+            None => Precondition::Absent(key),
+        };
+        // A replacement of the cluster's keys changes how the settings must be sealed.
+        let keys = objects.iter().map(|(key, _)| key.clone()).chain([objects::records::authorities::record_key()]);
+        let preconditions = keys.map(unchanged).collect();
+        let changes = objects.into_iter().map(|(key, object)| Change::Put { key, object: Arc::new(object) }).collect();
+        let (origin, deadline) = (Origin::Client("system:backups".into()), Instant::now() + store::DEADLINE);
+        match self.store.transact(origin, preconditions, changes, deadline).await {
+            Ok(_) => Ok(true),
+            Err(store::Error::Refused(_)) => Ok(false),
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        }
+    }
+
+    /// Writes the records that `change` returns, and the settings if it has changed them. Repeats after a conflict.
+    pub(super) async fn update(
+        &self,
+        change: &(dyn Fn(&mut Opened) -> Result<Vec<Record>, Status> + Sync),
+    ) -> Result<Vec<Record>, Status> {
+        for _ in 0..ATTEMPTS {
+            let mut opened = self.open().await?;
+            let before = opened.settings.clone();
+            let records = change(&mut opened)?;
+            let settings = (opened.settings != before).then(|| (Settings::key(), opened.settings.object()));
+            let objects = records.iter().map(|record| (record.subject.key(), record.object())).chain(settings);
+            let objects: Result<_, Status> =
+                objects.map(|(key, it)| Ok((key, it.map_err(Status::internal)?))).collect();
+            if self.put(&opened.state, objects?).await? {
+                return Ok(records);
+            }
+        }
+        Err(Status::unavailable("the backup records are changing too fast: try again"))
+    }
+
+    /// Records the progress or the result of a run.
+    pub(super) async fn report(&self, executor: &str, run: &str, report: Report) -> Result<(), Status> {
+        let change = |opened: &mut Opened| {
+            let mut record = opened.record_of_run(executor, run)?;
+            let task = record.run.as_ref().map(|run| run.task);
+            let mut state = None;
+            match (&report, &mut record.run) {
+                (Report::Progress(progress), Some(run)) => (run.progress, run.reports) = (*progress, run.reports + 1),
+                (Report::Progress(_), None) => {}
+                (Report::Finished(result), _) => {
+                    record.finish(result.clone(), base::clock::now());
+                    // A restore of the cluster finds the claims' backups in the state's.
+                    if result.is_ok() && task == Some(Task::Backup) && !record.subject.is_state() {
+                        state = Some(Record { outdated: true, ..opened.record(&Subject::STATE)? });
+                    }
+                }
+            }
+            Ok([record].into_iter().chain(state).collect())
+        };
+        self.update(&change).await?;
+        match report {
+            Report::Progress(_) => {}
+            Report::Finished(Ok(_)) => info!(run, executor, "backup run completed"),
+            Report::Finished(Err(error)) => warn!(run, executor, reason = error.message, "backup run failed"),
+        }
+        Ok(())
+    }
+
+    /// Checks that this cluster may write to the store. Takes it over from the cluster that this one was restored from,
+    /// and stops all backups if another has taken it over.
+    pub(super) async fn check_owner(&self, opened: &Opened) -> Result<(), Status> {
+        let (bucket, Settings { id, ownership, location, .. }) = (opened.bucket()?, &opened.settings);
+        let mut owner = owners::read(&*bucket).await.map_err(store_error)?.ok_or_else(|| {
+            let remedy = "mount it on every master, or if its files are lost, disable backups and enable them again";
+            store_error(bucket::Error::Refused(format!("the store {location} is empty: {remedy}")))
+        })?;
+        if owner.ownership(&self.cluster, id, *ownership) == Ownership::Inherited {
+            owner = owners::succeed(&*bucket, owner.number, &self.cluster, id).await.map_err(store_error)?;
+        }
+        let is_own = owner.ownership(&self.cluster, id, *ownership) == Ownership::Own;
+        let note = |now: &mut Opened| {
+            match is_own {
+                _ if now.settings != opened.settings => {}
+                true => now.settings.ownership = owner.number,
+                false => now.settings.superseded_by = Some(owner.cluster.clone()),
+            }
+            Ok(Vec::new())
+        };
+        if !is_own || owner.number != *ownership {
+            self.update(&note).await?;
+        }
+        if is_own { Ok(()) } else { Err(refused(format!("cluster {} has taken the store over", owner.cluster))) }
+    }
+}
+
+pub(super) fn refused(message: impl Into<String>) -> Status {
+    Status::new(409, "Conflict", message.into())
+}
+
+/// Not a 5xx, for which a client would turn to the next master.
+pub(super) fn store_error(error: bucket::Error) -> Status {
+    let (reason, message) = error.into_reason();
+    Status::new(424, reason, message)
+}

@@ -1,0 +1,202 @@
+//! The changes that prepare a backup of the state for new machines. They are applied before the first master starts, so
+//! no controller ever acts on the lost machines, and no CronJob runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use backup_model::restore::{self, Restore};
+use backup_model::{Backup, RECORDS, Record, Recovery, Settings, Subject};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use objects::allocation::{POD_RANGES, POD_RANGES_IPV6};
+use objects::records::api_address;
+use objects::{Key, Object, pod_phase};
+use placement::claims;
+use registry::{Error, backups, kind_of, value_of};
+use serde::Serialize;
+use serde_json::{Value, json};
+use state::{Change, State, Stored};
+
+use crate::backup_store::catalog;
+
+/// What describes the lost machines.
+const OF_MACHINES: [&str; 5] =
+    ["nodes", "csinodes.storage.k8s.io", "volumeattachments.storage.k8s.io", POD_RANGES, POD_RANGES_IPV6];
+/// For how many nodes, and how long, claims wait. Otherwise the first machine would get all volumes.
+const AWAITED_NODES_MAX: usize = 3;
+const NODES_WAIT: SignedDuration = SignedDuration::from_mins(5);
+
+/// What is to be restored.
+#[derive(Clone)]
+pub struct Request {
+    /// The recovery file.
+    pub recovery: Recovery,
+    /// The time as of which; the newest backups by default.
+    pub at: Option<Timestamp>,
+    /// Whether the restored cluster only reads the store, and leaves it to its owner.
+    pub rehearsal: bool,
+    /// Whether only the masters are lost, so that nodes, pods and volumes stay as they are.
+    pub state_only: bool,
+}
+
+impl Request {
+    /// What identifies it, without a secret.
+    pub(super) fn marker(&self) -> String {
+        json!({"store": self.recovery.key.id(), "at": self.at, "rehearsal": self.rehearsal, "stateOnly": self.state_only}).to_string()
+    }
+}
+
+/// What a restore of the cluster does.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    /// The number of Nodes that are removed.
+    pub nodes: usize,
+    /// The number of CronJobs that are suspended.
+    pub cron_jobs: usize,
+    /// What happens to each claim with a volume, by namespace and name.
+    pub claims: BTreeMap<String, ClaimFate>,
+}
+
+/// What happens to a claim.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ClaimFate {
+    /// It gets a new volume with this backup.
+    Restored(Backup),
+    /// It keeps its volume, which is on a storage server.
+    Kept,
+    /// It has no backup, and its pods wait.
+    Lost,
+}
+
+#[derive(Default)]
+struct Edits(BTreeMap<Key, Option<Object>>);
+
+impl Edits {
+    fn delete<'a>(&mut self, all: impl IntoIterator<Item = &'a Arc<Stored>>) {
+        self.0.extend(all.into_iter().map(|stored| (stored.key.clone(), None)));
+    }
+
+    fn edit<T>(&mut self, stored: &Stored, change: impl FnOnce(&mut Value) -> T) -> Result<T, Error> {
+        let mut value = value_of(stored)?;
+        let result = change(&mut value);
+        self.0.insert(stored.key.clone(), Some(Object::new(&*kind_of(stored)?, &value)?));
+        Ok(result)
+    }
+}
+
+/// `newest` is the newest state, and `listed` are the snapshots of the state in the store.
+pub(super) fn adapt(
+    state: &State,
+    newest: &State,
+    settings: &Settings,
+    listed: &[Backup],
+    request: &Request,
+) -> Result<(Plan, Vec<Change>), Error> {
+    let (mut edits, mut plan, mut records) =
+        (Edits::default(), Plan::default(), catalog::records(newest, settings, listed)?);
+    edits.delete(state.list(&RECORDS.into()));
+    for (subject, record) in &mut records {
+        record.restore = backups::record(state, settings, subject)?.restore;
+    }
+    if !request.state_only {
+        plan.nodes = state.count(&"nodes".into());
+        remove_machines(state, &mut edits)?;
+        for cron_job in state.list(&"cronjobs.batch".into()) {
+            plan.cron_jobs += usize::from(edits.edit(cron_job, restore::suspend)?);
+        }
+        for claim in state.list(&"persistentvolumeclaims".into()) {
+            let subject = Subject::claim(&claim.key, &claim.meta().uid);
+            let record = records.entry(subject.clone()).or_insert_with(|| Record::new(subject, &settings.id));
+            let fate = restore_claim(state, claim, record, request, &mut edits)?;
+            plan.claims.extend(fate.map(|fate| (record.subject.to_string(), fate)));
+        }
+    }
+    // No driver may delete a volume of the original cluster.
+    for volume in state.list(&"persistentvolumes".into()).filter(|_| request.rehearsal) {
+        edits.edit(volume, |volume| volume["spec"]["persistentVolumeReclaimPolicy"] = json!("Retain"))?;
+    }
+    for (subject, record) in records {
+        edits.0.insert(subject.key(), Some(record.object()?));
+    }
+    edits.0.insert(Settings::key(), Some(settings.object()?));
+    let change = |(key, object): (Key, Option<Object>)| match object {
+        Some(object) => Change::Put { key, object: Arc::new(object) },
+        None => Change::Delete { key },
+    };
+    Ok((plan, edits.0.into_iter().map(change).collect()))
+}
+
+/// The Leases of nodes stay, because the new epoch takes its time from them. They are garbage-collected later.
+fn remove_machines(state: &State, edits: &mut Edits) -> Result<(), Error> {
+    edits.delete(OF_MACHINES.into_iter().flat_map(|resource| state.list(&resource.into())));
+    edits.delete(state.get(&api_address::record_key()));
+    for pod in state.list(&"pods".into()).filter(|pod| !pod_phase::is_terminal(pod.meta().field("status.phase"))) {
+        if pod.meta().controller().is_some() || pod.meta().deleting {
+            edits.delete([pod]);
+        } else {
+            edits.edit(pod, unschedule)?;
+        }
+    }
+    Ok(())
+}
+
+/// Begins the restore of a claim; `None` for one that had no data to keep.
+fn restore_claim(
+    state: &State,
+    stored: &Arc<Stored>,
+    record: &mut Record,
+    request: &Request,
+    edits: &mut Edits,
+) -> Result<Option<ClaimFate>, Error> {
+    let (claim, previous) = (stored.typed::<PersistentVolumeClaim>()?, record.restore.take());
+    if stored.meta().owners.iter().any(|owner| &*owner.kind == "Pod") {
+        edits.delete([stored]);
+        return Ok(None);
+    }
+    if previous.is_none() && claims::bound_or_lost_volume(&claim).is_none() {
+        return Ok(None);
+    }
+    let is_kept = previous.is_none() && !request.rehearsal && is_on_server(state, &claim);
+    edits.edit(stored, |claim| {
+        // Only its pod kept a deleted claim. Without that, a StatefulSet would replace it by an empty one.
+        if let Some(metadata) = claim["metadata"].as_object_mut() {
+            metadata.retain(|field, _| !field.starts_with("deletion"));
+        }
+        if !is_kept {
+            restore::hold(claim);
+        }
+    })?;
+    if is_kept {
+        return Ok(Some(ClaimFate::Kept));
+    }
+    let unfinished = previous.clone().filter(|it| !it.is_cancelled).map(|it| (it.source, it.backup));
+    let Some((source, backup)) =
+        unfinished.or_else(|| Some((record.subject.clone(), record.backup_at(request.at)?.clone())))
+    else {
+        return Ok(Some(ClaimFate::Lost));
+    };
+    record.restore = Some(Restore {
+        size: restore::larger_size(&backup, claims::requested_bytes(&claim)),
+        awaits_nodes: Some((state.count(&"nodes".into()).min(AWAITED_NODES_MAX), base::clock::now() + NODES_WAIT)),
+        ..backups::new_restore(state, &claim, previous, &source, backup.clone())
+    });
+    Ok(Some(ClaimFate::Restored(backup)))
+}
+
+/// Whether a claim's volume is independent of the machines.
+fn is_on_server(state: &State, claim: &PersistentVolumeClaim) -> bool {
+    let volume = claims::bound_volume(claim).and_then(|name| state.get(&Key::new("persistentvolumes", "", name)));
+    volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()).is_some_and(|volume| {
+        !claims::is_local(&volume) && volume.spec.as_ref().is_some_and(|spec| spec.nfs.is_some() || spec.csi.is_some())
+    })
+}
+
+/// No controller would replace this pod, so it is scheduled again.
+fn unschedule(pod: &mut Value) {
+    if let Some(spec) = pod["spec"].as_object_mut() {
+        spec.remove("nodeName");
+    }
+    pod["status"] = json!({"phase": "Pending", "qosClass": pod["status"]["qosClass"]});
+}
