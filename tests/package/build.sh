@@ -77,7 +77,7 @@ Maintainer: The authors of Barque
 Section: admin
 Priority: optional
 Depends: $libraries, iproute2, nftables
-Recommends: docker.io | docker-ce, kubectl | kubernetes-client, e2fsprogs, wireguard-tools
+Recommends: docker.io | docker-ce, kubectl | kubernetes-client, ca-certificates, dmsetup, e2fsprogs, wireguard-tools
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f1)
 Description: container orchestrator that speaks the Kubernetes API
  Three or more masters replicate the state of the cluster; node agents run pods

@@ -76,6 +76,8 @@ pub(crate) struct Context {
     pub usage_recipient: watch::Sender<Option<UsageRecipient>>,
     /// The volumes of this node.
     pub volumes: Arc<volumes::Context>,
+    /// The names of the backups, drills and restores that masters have assigned to this node.
+    pub backup_runs: watch::Sender<Vec<String>>,
     /// The images of this node.
     pub images: Images,
     /// Permits for starting containers and sandboxes.
@@ -156,6 +158,7 @@ impl Context {
             floor: RevisionFloor::default(),
             lease_due: tokio::sync::Notify::new(),
             volumes: Arc::new(volumes),
+            backup_runs: watch::Sender::default(),
             images: Images::new(data_folder.pulled_images(), data_folder.own_images(), data_folder.private_pulls()),
             unknown_pods: watch::Sender::new(data_folder.unknown_pods()),
             authorities: watch::Sender::new(data_folder.authorities()),

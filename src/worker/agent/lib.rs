@@ -13,6 +13,7 @@
 //! Not here: the scheduling of pods, the decision whether a node is alive (the leader, from heartbeats), the
 //! execution of containers (`runtime`), their network (`pod_network`), and their volumes (`volumes`).
 
+mod backups;
 mod certificates;
 mod context;
 mod data_folder;

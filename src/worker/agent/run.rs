@@ -129,6 +129,7 @@ pub fn run(
                 tasks.spawn("certificates", renewing);
             }
             volumes::spawn_tasks(&context.volumes, tasks, &floor, &stopping);
+            tasks.spawn("backups", Box::pin(crate::backups::perform_runs(context.clone())));
             let network = Arc::new(network_context(&context));
             tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), stopping.clone()));
             let announcing = pod_network::announce_addresses(network.clone(), floor.clone(), stopping.clone());
@@ -142,6 +143,8 @@ pub fn run(
             }
         };
         let outcome = run_node(context.clone(), facts, queued_events, ending.stopping(), spawn_host_tasks).await;
+        let _ =
+            tokio::time::timeout(crate::backups::CLEAN_UP_DEADLINE, Box::pin(crate::backups::clean_up(&context))).await;
         context.data_folder.pods.close();
         outcome
     })

@@ -283,6 +283,9 @@ async fn find(context: &Context, pod: &PodRef, name: &str) -> Result<PersistentV
     let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims/{name}", pod.namespace);
     let claim = context.client.get(&path).await.map_err(|error| format!("claim {name:?}: {error}"))?;
     let claim: PersistentVolumeClaim = views::from_value(claim).map_err(|error| error.to_string())?;
+    if claims::restore_of(&claim).is_some() {
+        return Err(claims::awaits_restore(name));
+    }
     let Some(volume) = claims::bound_volume(&claim) else {
         return Err(format!("PVC {name:?} is not bound"));
     };

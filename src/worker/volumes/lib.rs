@@ -5,6 +5,7 @@
 //! (`pods::config`), and mounting into containers, which the engine does.
 
 mod atomic_writer;
+mod backups;
 mod claimed;
 mod claims;
 mod cleanup;
@@ -34,13 +35,14 @@ mod snapshots;
 mod subpath;
 mod tree;
 
+pub use backups::BackupVolume;
 pub use claimed::has_remote_volumes;
 pub use claims::{check_servers, release_claims, report_attached, set_up_claims, take_back_claims};
 pub use cleanup::{delete_memory_volumes, mount_points, unmount_local_volumes, unmount_subpaths, unmount_volumes};
 pub use container_mounts::container_mounts;
 pub use context::{Context, Options};
 pub use env_files::read_env_files;
-pub use local::ARCHIVE_PREFIX;
+pub use local::{ARCHIVE_PREFIX, Scratch};
 pub use locations::{Backing, Location, locations};
 pub use memory_folders::MemoryFolders;
 pub use payload::is_refreshed;

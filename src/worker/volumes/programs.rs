@@ -59,6 +59,7 @@ fn package(program: &str) -> &'static str {
     match program {
         "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
         "mkfs.ext4" | "e2fsck" | "resize2fs" => "e2fsprogs",
+        "dmsetup" => "dmsetup",
         _ => "util-linux",
     }
 }

@@ -121,6 +121,11 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 context.network.set_policies_served(answer["servesPolicies"] == true);
                 set_enforcement(context, answer["enforcesRuntimeHandlers"] == true).await;
+                if let Some(runs) = answer[backup_model::api::HEARTBEAT_FIELD].as_array() {
+                    context
+                        .backup_runs
+                        .send_replace(runs.iter().filter_map(Value::as_str).map(str::to_owned).collect());
+                }
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
                 let recipient = usage_recipient_of(master, &answer);

@@ -3,6 +3,7 @@
 //! The file enforces the volume's size without quotas or a volume manager. Its space is preallocated, because a sparse
 //! file loses acknowledged writes when the disk fills up.
 
+use super::mapper::{self, Mapped};
 use super::{LocalVolume, deleted, file_system};
 use crate::programs::run;
 use nix::errno::Errno;
@@ -143,10 +144,17 @@ pub(super) async fn grow_mounted(image: &Path, point: &Path, volume: &LocalVolum
     if volume.is_block {
         return Ok(());
     }
-    let grown = match volume.file_system.as_str() {
-        "xfs" => run("xfs_growfs", &[&point.display().to_string()]).await,
-        _ => run("resize2fs", &[&device]).await,
-    };
+    let grown = async {
+        let origin = Mapped::origin(&device);
+        if let Some(origin) = &origin {
+            origin.resize(&device).await?;
+        }
+        match volume.file_system.as_str() {
+            "xfs" => run("xfs_growfs", &[&point.display().to_string()]).await,
+            _ => run("resize2fs", &[origin.as_ref().map_or(&device, |origin| &origin.path)]).await,
+        }
+    }
+    .await;
     // To attach a file again is to keep its device after the last mount, unless it is detached again, too.
     detach(&device).await?;
     grown.map(drop)
@@ -170,12 +178,17 @@ pub(super) async fn mount(
             // A device that somebody still has keeps the size that the file had.
             run("losetup", &["--set-capacity", &device]).await?;
         }
+        let (origin, mut grown) = (origin_of(&device, image).await, Ok(()));
+        if let Some((origin, _)) = origin.as_ref().filter(|_| grows) {
+            grown = origin.resize(&device).await;
+        }
+        let (device, grows) =
+            (origin.as_ref().map_or(&device, |(origin, _)| &origin.path).clone(), grows && grown.is_ok());
         let mut unchecked = None;
         if volume.file_system == "ext4" {
             // resize2fs requires a full check.
             unchecked = file_system::check_ext4(image, &device, grows).await?;
         }
-        let mut grown = Ok(());
         if grows && volume.file_system == "ext4" {
             grown = run("resize2fs", &[&device]).await.map(drop);
         }
@@ -189,7 +202,10 @@ pub(super) async fn mount(
         }
         options.extend(volume.mount_options.iter().cloned());
         let (options, point) = (options.join(","), point.display().to_string());
-        if let Err(error) = run("mount", &["-t", &volume.file_system, "-o", &options, &device, &point]).await {
+        // Otherwise `mount` would use the link in /dev/mapper, which udev may not have updated yet.
+        if let Err(error) =
+            run("mount", &["--no-canonicalize", "-t", &volume.file_system, "-o", &options, &device, &point]).await
+        {
             return Err([error].into_iter().chain(unchecked).collect::<Vec<_>>().join("; "));
         }
         if grows && volume.file_system == "xfs" {
@@ -202,6 +218,31 @@ pub(super) async fn mount(
     let detached = detach(&device).await;
     let grown = mounted?;
     detached.map(|()| grown)
+}
+
+/// The device-mapper device through which a volume is mounted, where backups need one for snapshots. It is returned open,
+/// because one that is left from an earlier mount removes itself at any moment.
+async fn origin_of(device: &str, image: &Path) -> Option<(Mapped, fs::File)> {
+    let open = || {
+        let before = Mapped::origin(device)?;
+        let file = fs::File::open(&before.path).ok()?;
+        Mapped::origin(device).filter(|now| now.path == before.path).map(|now| (now, file))
+    };
+    let existing = open();
+    if existing.is_some() || !mapper::is_available() || has_reflinks(image) {
+        return existing;
+    }
+    if let Err(reason) = Mapped::create_origin(device).await {
+        tracing::info!(reason, "mounting a volume without device-mapper; its backups will be of live files");
+    }
+    open()
+}
+
+/// Whether the file system of an image can share blocks between files.
+fn has_reflinks(image: &Path) -> bool {
+    let unnamed =
+        || fs::File::options().read(true).write(true).custom_flags(nix::libc::O_TMPFILE).open(image.parent()?).ok();
+    unnamed().zip(unnamed()).is_some_and(|(source, target)| rustix::fs::ioctl_ficlone(target, source).is_ok())
 }
 
 /// Waits until the loop device of a volume is gone: the engine may have it mounted for a moment after the container's end, and a
@@ -238,7 +279,7 @@ fn loop_devices(folder: &Path, counts: impl Fn(&Path) -> bool) -> Vec<(String, S
     let found = devices.filter(|device| counts(&device.path())).filter_map(|device| {
         let file = fs::read_to_string(device.path().join("loop/backing_file")).ok()?;
         let file = Path::new(file.trim_end()).strip_prefix(&folder).ok()?;
-        let name = file.to_str()?.strip_suffix(".img")?.to_owned();
+        let name = file.to_str()?.strip_suffix(".img").filter(|name| !name.contains('/'))?.to_owned();
         Some((format!("/dev/{}", device.file_name().to_string_lossy()), name))
     });
     found.collect()
@@ -252,8 +293,25 @@ pub(super) async fn detach_volume(folder: &Path, name: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// Frees a loop device as soon as nobody uses it.
+/// Frees the loop devices of all files in a folder as soon as nobody uses them. Blocks.
+pub(super) fn detach_all(folder: &Path) {
+    for (device, _) in to_detach(folder) {
+        Mapped::origin(&device).iter().for_each(Mapped::release);
+        // A device that is mounted is freed with its mount; an error only leaves one of many devices taken.
+        let _ = std::process::Command::new("losetup").args(["--detach", &device]).output();
+    }
+}
+
+/// The loop device of a volume.
+pub(super) fn device_of(folder: &Path, name: &str) -> Option<String> {
+    attached(folder).into_iter().find(|(_, known)| known == name).map(|(device, _)| device)
+}
+
+/// Frees a loop device, and the origin device on it, as soon as nobody uses them.
 async fn detach(device: &str) -> Result<(), String> {
+    if let Some(origin) = Mapped::origin(device) {
+        base::spawn_blocking(move || origin.release()).await.map_err(|error| error.to_string())?;
+    }
     run("losetup", &["--detach", device]).await.map(drop)
 }
 

@@ -2,7 +2,8 @@
 //! as large as its claim says, and a pod that fills it harms nobody else.
 //!
 //! In the volumes' folder lie `NAME.img` (the file of a volume), `NAME` (its mount point, or on machines without loop devices
-//! the volume itself), `deleted` (volumes that can still be had back), `snapshots`, and for moves `incoming` and `sent`.
+//! the volume itself), `deleted` (volumes that can still be had back), `snapshots`, `scratch` (for backups), and for moves
+//! `incoming` and `sent`.
 //!
 //! Data are made once. The volume's annotation says that they were; if they are missing later, the pod waits and says so, and
 //! never gets an empty volume instead.
@@ -10,19 +11,24 @@
 //! Volumes are not replicated: databases do that better, and synchronous replication below them slows every write.
 
 mod archived;
+mod backups;
 mod changes;
 mod copies;
 mod deleted;
 mod file_system;
 mod image;
+mod mapper;
 mod place;
+mod scratch;
 mod snapshots;
 mod transfer;
 mod volume;
 
 pub use archived::ARCHIVE_PREFIX;
+pub(crate) use backups::Frozen;
 pub(crate) use copies::Uncopied;
 pub(crate) use place::Place;
+pub use scratch::Scratch;
 pub(crate) use transfer::Round;
 pub(crate) use volume::LocalVolume;
 
@@ -35,6 +41,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 use tokio::sync::watch;
@@ -43,7 +50,8 @@ use tokio::sync::watch;
 const DATA: &str = "data";
 
 /// The folders among the volumes that are none.
-const OTHERS: [&str; 5] = [deleted::FOLDER, snapshots::FOLDER, transfer::INCOMING, transfer::SENT, MOVED];
+const OTHERS: [&str; 6] =
+    [scratch::FOLDER, deleted::FOLDER, snapshots::FOLDER, transfer::INCOMING, transfer::SENT, MOVED];
 
 /// The part of a disk's free space that volumes leave alone.
 const SPARE_PERCENT: u64 = 5;
@@ -66,6 +74,8 @@ pub(crate) struct LocalVolumes {
     awaited: watch::Sender<BTreeSet<String>>,
     /// Counts the volumes that were let go of.
     released: watch::Sender<u64>,
+    /// Counts the mounts for pods.
+    mounts: Arc<AtomicU64>,
     /// One lock for each volume, so that a slow one delays no other.
     locks: NamedLocks,
 }
@@ -109,6 +119,7 @@ impl LocalVolumes {
             reserved_snapshots: Arc::default(),
             awaited: watch::Sender::default(),
             released: watch::Sender::default(),
+            mounts: Arc::default(),
             locks: NamedLocks::default(),
         }
     }
@@ -142,6 +153,11 @@ impl LocalVolumes {
     /// Learns from the API which snapshots have reserved their room.
     pub fn set_reserved_snapshots(&self, names: BTreeSet<String>) {
         *self.reserved_snapshots.lock().unwrap_or_else(PoisonError::into_inner) = names;
+    }
+
+    /// A number that grows whenever a pod gets any volume.
+    pub fn mounts(&self) -> u64 {
+        self.mounts.load(Ordering::SeqCst)
     }
 
     /// Wakes whenever volumes were let go of.
@@ -212,6 +228,7 @@ impl LocalVolumes {
             ));
         }
         image::check_length(&image, volume.recorded_bytes)?;
+        self.mounts.fetch_add(1, Ordering::SeqCst);
         // A move that was given up may have left its note. The data that a pod gets are the newest.
         self.forget_moved(&volume.name);
         let is_in_use = !volume.is_block && is_mounted(&point);
@@ -461,10 +478,8 @@ fn mount_points(folder: &Path) -> Vec<PathBuf> {
 
 /// Unmounts all volumes in the data folder of an agent, which must have ended.
 pub(crate) fn unmount_all(folder: &Path) -> io::Result<()> {
-    for (device, _) in image::to_detach(folder) {
-        // A device that is mounted is freed with its mount; an error only leaves one of many devices taken.
-        let _ = std::process::Command::new("losetup").args(["--detach", &device]).output();
-    }
+    scratch::remove_all(folder)?;
+    image::detach_all(folder);
     mount_points(folder).iter().filter(|point| is_mounted(point)).try_for_each(|point| unmount(point))
 }
 

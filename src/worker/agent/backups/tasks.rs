@@ -1,0 +1,112 @@
+//! The steps of a backup, a drill and a restore on a node.
+
+use backup_model::api::Assignment;
+use backup_model::job::{Access, Data, Job, Operation, Output};
+use backup_model::{Backup, JobError, Outcome, Progress, Secret, Task};
+use bucket::job::Dump;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use volumes::{BackupVolume, Scratch};
+
+use super::hooks::{self, Hooks};
+use crate::context::Context;
+
+/// The work of one run.
+pub(super) struct Work<'a> {
+    pub context: &'a Context,
+    pub name: &'a str,
+    pub assignment: &'a Assignment,
+    pub scratch: &'a Scratch,
+    pub progress: &'a watch::Sender<Progress>,
+}
+
+impl Work<'_> {
+    pub async fn run(self) -> Result<Outcome, JobError> {
+        let volume = &mut BackupVolume::find(&self.context.volumes, &self.assignment.volume, self.scratch).await?;
+        match (self.assignment.task, &self.assignment.backup) {
+            (Task::Backup, parent) => Box::pin(self.back_up(volume, parent.as_ref())).await,
+            (Task::Drill, Some(backup)) => self.drill(volume, backup).await,
+            (Task::Restore, Some(backup)) => {
+                if let Some(target) = volume.stage().await? {
+                    self.download(&backup.snapshot, Some(target)).await?;
+                    volume.publish().await?;
+                }
+                Ok(Outcome::Done)
+            }
+            _ => Err("a node cannot do this run".to_owned().into()),
+        }
+    }
+
+    async fn back_up(&self, volume: &mut BackupVolume<'_>, parent: Option<&Backup>) -> Result<Outcome, JobError> {
+        let hooks = Hooks::of(self.context, &self.assignment.claim).await?;
+        let operation = |source| Operation::Backup {
+            source,
+            parent: parent.map(|it| it.snapshot.clone()),
+            time: self.assignment.started,
+        };
+        // Before the pre hooks, whose locks could block it.
+        let dump = match &hooks.dump {
+            Some(command) => Some(self.job(operation(Data::Dump), Some(command.output(self.context))).await?),
+            None => None,
+        };
+        hooks.run_pre(self.context, self.name).await?;
+        let has_snapshot = volume.freeze().await?;
+        let read = async {
+            if has_snapshot {
+                hooks::run_pending(self.context, self.name).await?;
+            }
+            let source = volume.source(&hooks.pods).await?;
+            self.job(operation(source.clone()), None).await.map(|output| (output, source))
+        };
+        let result = tokio::select! {
+            result = Box::pin(read) => result,
+            reason = self.scratch.until_disk_full(), if has_snapshot => Err(reason.into()),
+        };
+        // It explains errors of the mount and of reads.
+        volume.check_snapshot().await?;
+        let (output, source) = result?;
+        let (consistency, live_reason) = volume.consistency(&hooks.pods, &source).await?;
+        let mut backup = Backup { consistency, ..output.into() };
+        hooks::run_pending(self.context, self.name).await?;
+        if let Some(dump) = dump {
+            (backup.dump, backup.uploaded) = (Some(dump.snapshot), backup.uploaded + dump.uploaded);
+        }
+        Ok(Outcome::BackedUp(backup, live_reason))
+    }
+
+    async fn drill(&self, volume: &BackupVolume<'_>, backup: &Backup) -> Result<Outcome, JobError> {
+        if let Some(dump) = &backup.dump {
+            self.download(dump, None).await?;
+        }
+        let (started, target) = (Instant::now(), self.scratch.drill_target(backup.bytes, volume.is_block())?);
+        let written = target.is_some();
+        tokio::select! {
+            result = self.download(&backup.snapshot, target) => result?,
+            reason = self.scratch.until_disk_full(), if written => return Err(reason.into()),
+        }
+        Ok(Outcome::Drilled { millis: started.elapsed().as_millis() as u64, written })
+    }
+
+    async fn download(&self, snapshot: &str, target: Option<Data>) -> Result<(), JobError> {
+        self.job(Operation::Restore { snapshot: snapshot.to_owned(), target }, None).await.map(drop)
+    }
+
+    async fn job(&self, operation: Operation, dump: Option<Dump<'_>>) -> Result<Output, JobError> {
+        let options = &self.context.options;
+        let identity = options.certificates.as_ref().zip(options.trust.as_ref());
+        let (certificates, trust) = identity.ok_or_else(|| "the agent has no client certificate".to_owned())?;
+        let credential = certificates.client.certificate.credential();
+        let masters: Vec<String> =
+            self.context.client.endpoints().candidates().iter().map(ToString::to_string).collect();
+        let access = Access::Masters {
+            masters: masters.join(","),
+            ca: trust.serving.authorities().pem().to_owned(),
+            certificate: credential.certificate_pem().to_owned(),
+            key: Secret(credential.key_pem().to_owned()),
+            run: self.name.to_owned(),
+            presigned: self.assignment.presigned.clone(),
+        };
+        let job = Job { access, repository: self.assignment.repository.clone(), operation };
+        bucket::job::run(job, dump, &|now| self.progress.send_modify(|progress| *progress = now)).await
+    }
+}

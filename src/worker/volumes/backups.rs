@@ -1,0 +1,139 @@
+//! A claim's volume as the source of a backup, or as the target of a restore.
+
+use std::path::PathBuf;
+
+use backup_model::Consistency;
+use backup_model::job::Data;
+use k8s_openapi::api::core::v1::PersistentVolume;
+
+use crate::claimed::ClaimedVolumes;
+use crate::context::Context;
+use crate::local::{Frozen, LocalVolume, Scratch};
+use crate::mounts::is_listed;
+
+/// A volume of this node, during one run.
+pub struct BackupVolume<'a> {
+    context: &'a Context,
+    volume: PersistentVolume,
+    local: Option<LocalVolume>,
+    scratch: &'a Scratch,
+    /// Its snapshot, or why it has none.
+    frozen: Result<Frozen, &'static str>,
+    /// If no pod used it at the start: the number of mounts on this node until then.
+    idle_since: Option<u64>,
+}
+
+impl Context {
+    /// A scratch directory for one run.
+    ///
+    /// # Errors
+    /// When the volumes' disk is missing or full.
+    pub fn scratch(&self) -> Result<Scratch, String> {
+        self.local.scratch()
+    }
+
+    /// Removes the snapshots and the incomplete volumes that an earlier agent has left.
+    pub async fn recover_from_backups(&self) {
+        if let Err(error) = self.local.recover_from_backups().await {
+            tracing::warn!(error, "failed to clean up after an interrupted backup or restore");
+        }
+    }
+}
+
+impl<'a> BackupVolume<'a> {
+    /// Reads the PersistentVolume of this name.
+    ///
+    /// # Errors
+    /// When no master answers, or the volume is invalid.
+    pub async fn find(context: &'a Context, name: &str, scratch: &'a Scratch) -> Result<Self, String> {
+        let found = context.client.get(&format!("/api/v1/persistentvolumes/{name}")).await;
+        let found = found.map_err(|error| format!("failed to read volume {name}: {error}"))?;
+        let volume: PersistentVolume = views::from_value(found).map_err(|error| error.to_string())?;
+        let (local, frozen) = (LocalVolume::of(&volume).transpose()?, Err("only local volumes have snapshots"));
+        Ok(Self { context, volume, local, scratch, frozen, idle_since: None })
+    }
+
+    /// Whether pods get it as a device.
+    pub fn is_block(&self) -> bool {
+        self.volume.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"))
+    }
+
+    /// Takes a snapshot if the machine can, and returns whether it has.
+    ///
+    /// # Errors
+    /// When the data is missing or damaged, or the snapshot fails.
+    pub async fn freeze(&mut self) -> Result<bool, String> {
+        let Some(local) = &self.local else { return Ok(false) };
+        let (mounts, folders) = (self.context.local.mounts(), self.context.folders.clone());
+        let in_use = base::blocking(move || ClaimedVolumes::in_use(&folders)).await?;
+        self.idle_since = (!in_use.contains(&local.name)).then_some(mounts);
+        self.frozen = self.context.local.freeze(local, self.scratch).await?;
+        Ok(self.frozen.is_ok())
+    }
+
+    /// What the backup reads. `pods` are the uids of the claim's running pods.
+    ///
+    /// # Errors
+    /// When it cannot be mounted, or no pod has it mounted.
+    pub async fn source(&self, pods: &[String]) -> Result<Data, String> {
+        match &self.local {
+            Some(local) => self.context.local.expose(local, self.frozen.as_ref().ok(), self.scratch).await,
+            None => self.path_of_pod(pods).map(if self.is_block() { Data::Image } else { Data::Directory }),
+        }
+    }
+
+    /// Checks that its snapshot, if it has one, is still valid.
+    ///
+    /// # Errors
+    /// When the snapshot has overflowed.
+    pub async fn check_snapshot(&self) -> Result<(), String> {
+        if let Ok(frozen) = &self.frozen { frozen.check().await } else { Ok(()) }
+    }
+
+    /// After the backup: how consistent it is, and why it is of live files.
+    ///
+    /// # Errors
+    /// When what was read is not the volume's content.
+    pub async fn consistency(&self, pods: &[String], source: &Data) -> Result<(Consistency, Option<String>), String> {
+        // An empty directory is left where a pod's volume was mounted.
+        if self.local.is_none() && self.source(pods).await.ok().as_ref() != Some(source) {
+            return Err("its pod stopped during the backup".to_owned());
+        }
+        match &self.frozen {
+            Ok(_) => Ok((Consistency::Snapshot, None)),
+            Err(_) if self.idle_since == Some(self.context.local.mounts()) => Ok((Consistency::Idle, None)),
+            Err(_) if self.idle_since.is_some() => {
+                Ok((Consistency::Live, Some("a pod may have started with it".into())))
+            }
+            Err(reason) => Ok((Consistency::Live, Some((*reason).to_owned()))),
+        }
+    }
+
+    /// The empty data that a restore fills; `None` if the volume is complete.
+    ///
+    /// # Errors
+    /// When it cannot be created.
+    pub async fn stage(&self) -> Result<Option<Data>, String> {
+        self.context.local.stage(self.restored()?, self.scratch).await
+    }
+
+    /// Makes the filled data the volume's.
+    ///
+    /// # Errors
+    /// When it cannot be synced or renamed.
+    pub async fn publish(&self) -> Result<(), String> {
+        self.context.local.publish(self.restored()?, self.scratch).await
+    }
+
+    fn restored(&self) -> Result<&LocalVolume, &'static str> {
+        self.local.as_ref().ok_or("backups are restored only to local volumes")
+    }
+
+    fn path_of_pod(&self, pods: &[String]) -> Result<PathBuf, String> {
+        let is_mount = self.volume.spec.as_ref().is_some_and(|spec| spec.nfs.is_some() || spec.csi.is_some());
+        let claimed = pods.iter().flat_map(|uid| ClaimedVolumes::read(&self.context.folders, uid).0.into_values());
+        let mut paths = claimed.filter(|one| one.volume.metadata.name == self.volume.metadata.name).map(|one| one.path);
+        let found = paths.find(|path| path.is_absolute() && (!is_mount || is_listed(path).unwrap_or(false)));
+        found.ok_or_else(|| "no running pod has its volume mounted".to_owned())
+    }
+}
