@@ -137,6 +137,7 @@ groups:
     expr: >-
       time() - max by (job) (barque_backup_last_seconds)
       > (2 * min by (job) (barque_backup_interval_seconds > 0) + 600 or max by (job) (barque_backup_interval_seconds) + 90000)
+      unless on (job) barque_backup_store_enabled == 1
     for: 1h
     labels: {severity: warning, finding: backup-stale}
     annotations: {summary: "{{ $labels.job }} has no recent backup. Run `barque backup create`."}
@@ -144,6 +145,7 @@ groups:
     expr: >-
       time() - max by (job) (barque_backup_last_copy_seconds)
       > (2 * min by (job) (barque_backup_interval_seconds > 0) + 600 or max by (job) (barque_backup_interval_seconds) + 90000)
+      unless on (job) barque_backup_store_enabled == 1
     for: 1h
     labels: {severity: warning, finding: backup-copy-stale}
     annotations: {summary: "{{ $labels.job }} has no recent backup outside its masters. Check backups.copyTo and backups.hook."}
@@ -152,8 +154,23 @@ groups:
     for: 5m
     labels: {severity: warning, finding: backup-failed}
     annotations: {summary: "The last backup of {{ $labels.instance }} failed. `barque status` shows why."}
+  - alert: BarqueStoreRunFailed
+    expr: max by (job, namespace, persistentvolumeclaim, task) (barque_backup_store_failed) == 1
+    for: 30m
+    labels: {severity: warning, finding: store-backup-failed}
+    annotations: {summary: "The {{ $labels.task }} of {{ or $labels.persistentvolumeclaim `the state` }} fails. `barque backup list` shows why."}
+  - alert: BarqueStoreBackupOverdue
+    expr: max by (job, namespace, persistentvolumeclaim) (barque_backup_store_overdue) == 1
+    for: 5m
+    labels: {severity: warning, finding: store-backup-overdue}
+    annotations: {summary: "The backup of {{ or $labels.persistentvolumeclaim `the state` }} is six hours late. See `barque backup list`."}
+  - alert: BarqueStoreTakenOver
+    expr: max by (job) (barque_backup_store_superseded) == 1
+    for: 5m
+    labels: {severity: critical, finding: store-taken-over}
+    annotations: {summary: "{{ $labels.job }} was restored elsewhere, and makes no more backups. Shut down one of the two."}
   - alert: BarqueKeysNotSaved
-    expr: max by (job) (barque_keys_saved) == 0
+    expr: max by (job) (barque_keys_saved) == 0 unless on (job) barque_backup_store_enabled == 1
     for: 1h
     labels: {severity: warning, finding: keys-not-saved}
     annotations: {summary: "No backup of {{ $labels.job }} can be restored without its keys. Run `barque backup keys --to FILE`."}

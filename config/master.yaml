@@ -65,7 +65,7 @@ timers:
 # needs about four times this amount of memory, so lower it on small machines. Use the same value on all masters.
 stateMibMax: 2048
 
-# Each master backs up the cluster state to `dir`. See docs/backups.md for how to restore a backup.
+# Each master backs up the cluster state to `dir`. See docs/state-backups.md for how to restore a backup.
 backups:
   # Interval between backups; 0 disables scheduled backups.
   everyMinutes: 60

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use configuration::RuntimeChoice;
 
+use crate::admin::backup_store::args::{RestoreArgs, SelectionArgs, SiteArgs, StoreCommand};
 use crate::daemons::hollow_args::HollowArgs;
 use crate::flags;
 use crate::insight::args::{DashboardArgs, HistoryArgs, PlanArgs, UndeleteArgs, WhyArgs};
@@ -80,8 +81,10 @@ pub enum Command {
         #[command(subcommand)]
         command: IngressCommand,
     },
-    /// Create, list and verify cluster backups
+    /// Back up the cluster's state and its volumes, and list and verify backups
     Backup(BackupArgs),
+    /// Restore a claim, a namespace or the claims of a lost node from the backup store
+    Restore(RestoreArgs),
     /// Diagnose pod network problems
     Net(NetArgs),
     /// Check and finish a rolling upgrade
@@ -259,11 +262,16 @@ pub struct MasterRestoreArgs {
     #[arg(long)]
     pub config: PathBuf,
     /// Backup file
-    #[arg(long)]
-    pub backup: PathBuf,
+    #[arg(long, required_unless_present = "recovery_file")]
+    pub backup: Option<PathBuf>,
     /// Key file written by `barque backup keys`
-    #[arg(long)]
-    pub keys: PathBuf,
+    #[arg(long, required_unless_present = "recovery_file")]
+    pub keys: Option<PathBuf>,
+    /// Restore the state and all claims from the backup store instead, for new machines
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["backup", "keys"])]
+    pub recovery_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub site: SiteArgs,
     /// Check that the backup can be restored, without changing anything
     #[arg(long)]
     pub dry_run: bool,
@@ -320,10 +328,12 @@ pub struct BackupArgs {
 /// `barque backup …`.
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Create a backup now, in addition to the scheduled ones
+    #[command(flatten)]
+    Store(StoreCommand),
+    /// Create a backup of the state on a master now, in addition to the scheduled ones
     Create(BackupCreateArgs),
-    /// List the backups on each master
-    List(AdministratorOptions),
+    /// List the backups on each master and in the store
+    List(SelectionArgs),
     /// Verify that a backup is complete and can be restored
     Verify(BackupVerifyArgs),
     /// Export the keys needed to restore backups; store the file separately from the backups

@@ -99,6 +99,9 @@ pub enum Error {
     /// Why `why`, `plan`, `history` or `undelete` has no result.
     #[error("{0}")]
     Insight(String),
+    /// A command for the backup store has failed.
+    #[error("{0}")]
+    Backup(String),
     /// The problems of `why` or `plan`, which were shown already.
     #[error("problems were found")]
     ProblemsFound,

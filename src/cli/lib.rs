@@ -15,6 +15,7 @@ mod output;
 mod progress;
 #[cfg(test)]
 mod reference;
+mod text_file;
 mod version;
 
 use std::process::ExitCode;
@@ -43,15 +44,16 @@ const PROBLEMS_FOUND: u8 = 3;
 /// Runs the command that the arguments of this process name. `commit` is the one that the program was built from.
 pub fn main(commit: Option<&'static str>) -> ExitCode {
     version::set_commit(commit);
+    if std::env::args_os().nth(1).is_some_and(|first| first == backup_model::job::COMMAND) {
+        raise_file_limit();
+        return repository::serve();
+    }
     // clap itself ends with 2 on wrong usage, as the contract wants.
     let cli = Cli::parse();
     machine::program::ensure_system_path();
     // Elections wait for masters, and every client for the gateway.
     daemons::session::begin(cli.command.is_waited_for());
-    // Shells give 1,024 files: few for a database and thousands of connections. Who may not have more makes do.
-    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
-    }
+    raise_file_limit();
     let outcome = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .worker_threads(cli.command.threads())
@@ -75,6 +77,13 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
     }
 }
 
+/// Shells allow 1,024 open files, which is too few for a database and thousands of connections. A failure is ignored.
+fn raise_file_limit() {
+    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
+    }
+}
+
 async fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Init(args) => Box::pin(machine::setup::init::run(args)).await,
@@ -91,7 +100,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Master(args) => match args.command {
             Some(MasterCommand::Remove(args)) => admin::removal::run(args).await,
             Some(MasterCommand::Rebuild(args)) => admin::rebuild::run(args).await,
-            Some(MasterCommand::Restore(args)) => admin::restore::run(args).await,
+            Some(MasterCommand::Restore(args)) => Box::pin(admin::restore::run(args)).await,
             None => daemons::master::run(args).await,
         },
         Command::Node(args) => daemons::node::run(args).await,
@@ -102,6 +111,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::ApiAddress { command } => Box::pin(admin::api_address::run(command)).await,
         Command::Ingress { command } => Box::pin(admin::ingress::run(command)).await,
         Command::Backup(args) => admin::backup::run(args).await,
+        Command::Restore(args) => Box::pin(admin::backup_store::restore::run(args)).await,
         Command::Doctor { args, output } => Box::pin(machine::doctor::run(args, output)).await,
         Command::Net(args) => admin::net::run(args).await,
         Command::Upgrade(args) => admin::upgrade::run(args).await,

@@ -8,12 +8,19 @@ pub struct Progress {
     terminal: bool,
     began: Instant,
     phase: Option<(String, Instant)>,
+    /// The last line of [`Self::long_news`], and its time.
+    logged: (String, Instant),
 }
 
 impl Progress {
     /// Starts the clock.
     pub fn new() -> Self {
-        Self { terminal: std::io::stderr().is_terminal(), began: Instant::now(), phase: None }
+        Self {
+            terminal: std::io::stderr().is_terminal(),
+            began: Instant::now(),
+            phase: None,
+            logged: (String::new(), Instant::now()),
+        }
     }
 
     /// A phase begins; the one before it is done.
@@ -30,6 +37,16 @@ impl Progress {
         {
             self.show(what, news);
         }
+    }
+
+    /// News of a phase that may take hours. What cannot be redrawn in place gets a line of its own, every ten seconds.
+    pub fn long_news(&mut self, news: &str) {
+        let fits = self.terminal && self.phase.as_ref().is_some_and(|(what, _)| what.len() + news.len() < 75);
+        if !fits && self.logged.0 != news && self.logged.1.elapsed().as_secs() >= 10 {
+            eprintln!("{}    {news}", if self.terminal { "\r\x1b[K" } else { "" });
+            self.logged = (news.to_owned(), Instant::now());
+        }
+        self.news(if fits { news } else { "" });
     }
 
     /// The phase is done.
@@ -72,4 +89,11 @@ impl Progress {
             let _ = std::io::stderr().flush();
         }
     }
+}
+
+/// Asks a question on the terminal; the default is no.
+pub fn confirm(question: &str) -> bool {
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }

@@ -1,6 +1,8 @@
 //! Masters and agents as processes: setup, membership, failures, backups, upgrades and fault campaigns.
 
 mod agreement;
+#[cfg(test)]
+mod backup_store;
 mod campaigns;
 mod deployed;
 mod deployment;

@@ -202,6 +202,28 @@ impl Cluster {
         barque(&self.binary, self.dir(), arguments)
     }
 
+    /// Runs a command of `barque` that takes `--kubeconfig`. Its arguments are separated by spaces.
+    ///
+    /// # Errors
+    /// [`Error::Command`] when it fails.
+    pub fn administer(&self, line: &str) -> Result<String, Error> {
+        run(&mut self.admin_command(line))
+    }
+
+    /// As [`Self::administer`], without waiting for it.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn administer_in_background(&self, line: &str) -> Result<crate::fixture::Process, Error> {
+        crate::fixture::Process::start(&mut self.admin_command(line), &self.dir().join("command.log"))
+    }
+
+    fn admin_command(&self, line: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(line.split(' ')).arg("--kubeconfig").arg(self.kubeconfig());
+        command
+    }
+
     /// What `barque status -o json` shows.
     ///
     /// # Errors

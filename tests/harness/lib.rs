@@ -16,6 +16,7 @@ pub mod network;
 mod probe;
 pub mod registry;
 pub mod relay;
+pub mod s3;
 pub mod serving;
 mod shared;
 pub mod small_node;

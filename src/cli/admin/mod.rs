@@ -3,6 +3,7 @@
 pub(crate) mod agent_findings;
 pub(crate) mod api_address;
 pub(crate) mod backup;
+pub(crate) mod backup_store;
 pub(crate) mod drain;
 pub(crate) mod ingress;
 pub(crate) mod key_replacement;

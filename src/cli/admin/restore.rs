@@ -2,9 +2,11 @@
 
 use master::config::MasterFile;
 use master::consensus_backup::Head;
+use master::site::Site;
 use serde_json::json;
 
 use crate::Error;
+use crate::admin::backup_store::site;
 use crate::args::{MasterRestoreArgs, Output};
 use crate::progress::Progress;
 
@@ -14,13 +16,41 @@ pub async fn run(args: MasterRestoreArgs) -> Result<(), Error> {
     // It joins nobody: its token is not needed.
     file.join = None;
     let options = file.options()?;
+    let (Some(backup), Some(keys)) = (&args.backup, &args.keys) else { return from_store(&options, &args).await };
+    if args.site.at.is_some() || args.site.rehearsal || args.site.state_only {
+        return Err(Error::Usage("--at, --rehearsal and --state-only need --recovery-file".into()));
+    }
     let mut progress = Progress::new();
     let mut begin = |phase: &str| progress.begin(phase);
-    let head = master::restore(&options, &args.backup, &args.keys, args.dry_run, &mut begin).await?;
+    let head = master::restore(&options, backup, keys, args.dry_run, &mut begin).await?;
     progress.done();
     match args.output {
         Output::Json => println!("{}", json!({"master": options.name, "dryRun": args.dry_run, "backup": head})),
         Output::Text => print!("{}", text(&options.name, &head, args.dry_run)),
+    }
+    Ok(())
+}
+
+async fn from_store(options: &master::Options, args: &MasterRestoreArgs) -> Result<(), Error> {
+    let request = site::request(&args.recovery_file.clone().unwrap_or_default(), &args.site)?;
+    let mut progress = Progress::new();
+    progress.begin("downloading the cluster's state");
+    let site = Site::download(&request, &options.dir).await?;
+    progress.done();
+    eprint!("{}", site::describe(&site, &request));
+    let shown = json!({"master": options.name, "dryRun": args.dry_run, "backup": site.head, "plan": site.plan});
+    site.install(options, args.dry_run, &mut |phase| progress.begin(phase)).await?;
+    progress.done();
+    match args.output {
+        Output::Json => println!("{shown}"),
+        Output::Text if args.dry_run => println!("Nothing was changed."),
+        Output::Text => {
+            println!(
+                "Start master {}, and join the other masters and the nodes.\n{}",
+                options.name,
+                site::next_steps(&request)
+            )
+        }
     }
     Ok(())
 }

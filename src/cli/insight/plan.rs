@@ -130,8 +130,8 @@ fn read_all(paths: &[PathBuf], recursive: bool) -> Result<Vec<File>, Error> {
         let too_large =
             || Error::Usage(format!("the files have more than {} MiB: plan them in parts", BYTES_MAX >> 20));
         left = left.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
-        let text =
-            decode(&bytes).map_err(|why| Error::Usage(printable(&format!("{name}: {why}: save it as UTF-8"))))?;
+        let text = crate::text_file::decode(&bytes)
+            .map_err(|why| Error::Usage(printable(&format!("{name}: {why}: save it as UTF-8"))))?;
         Ok(File { name, text })
     };
     found.iter().map(read).collect()
@@ -151,21 +151,4 @@ fn collect(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Er
         entries.iter().try_for_each(|one| collect(one, depth - 1, found))?;
     }
     Ok(())
-}
-
-/// UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or(0)]));
-        char::decode_utf16(units).collect::<Result<String, _>>().map_err(|_| "it is not valid UTF-16".to_owned())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let lines = bytes[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
-            format!("line {lines} is not valid UTF-8")
-        })?,
-    };
-    if text.contains('\0') { Err("it is binary, or UTF-16 without a byte order mark".to_owned()) } else { Ok(text) }
 }

@@ -51,7 +51,8 @@ impl Restored {
         Self { object: step.object.clone(), result, error }
     }
 
-    fn render(&self) -> String {
+    /// Its line, and its error.
+    pub fn render(&self) -> String {
         let error = self.error.as_deref().map(|error| paragraph("          ", error)).unwrap_or_default();
         format!("{}\n{error}", printable(&format!("{:<9} {}", self.result, self.object)))
     }

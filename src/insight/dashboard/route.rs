@@ -19,6 +19,8 @@ pub enum Page {
     Workloads,
     /// The journal.
     Changes,
+    /// The backups of the state and the claims.
+    Backups,
     /// All kinds, or the objects of one.
     Objects,
     /// One object.
@@ -41,12 +43,13 @@ pub enum Tab {
     Logs,
 }
 
-const PAGES: [(&str, Page); 7] = [
+const PAGES: [(&str, Page); 8] = [
     ("overview", Page::Overview),
     ("masters", Page::Masters),
     ("nodes", Page::Nodes),
     ("workloads", Page::Workloads),
     ("changes", Page::Changes),
+    ("backups", Page::Backups),
     ("objects", Page::Objects),
     ("object", Page::Object),
 ];

@@ -9,6 +9,7 @@
 //! A new cause needs a variant of [`Cause`], a few lines in the file of its subject in `causes/`, a staged fault in
 //! `tests/api/insight/causes.rs`, and a row in `docs/why.md`.
 
+pub mod backups;
 mod causes;
 mod checks;
 mod denials;

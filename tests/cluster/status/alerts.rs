@@ -28,6 +28,11 @@ fn a_leader_serves_every_metric_that_a_rule_names() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "a", "127.0.0.1", None);
     let _master = place.start_ready();
+    let (store, [kubeconfig, recovery]) =
+        (tempfile::tempdir().unwrap(), ["kubeconfig", "recovery"].map(|it| folder.path().join(it)));
+    place.kubeconfig(&kubeconfig, &[&place.api]);
+    let [store, kubeconfig, recovery] = [store.path(), &kubeconfig, &recovery].map(|path| path.to_str().unwrap());
+    crate::deployed::barque(&["backup", "enable", store, "--recovery-file", recovery, "--kubeconfig", kubeconfig]);
     let words = RULES.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named: BTreeSet<&str> =
         words.filter(|word| word.starts_with("barque_") || word.starts_with("apiserver_")).collect();

@@ -160,3 +160,19 @@ tests:
   - expr: group by (alertname) (ALERTS{alertstate="firing"})
     eval_time: 2h
     exp_samples: []
+- name: a backup store replaces the copies and the saved keys, and has alerts of its own
+  input_series:
+  - {series: 'barque_backup_store_enabled{job="barque"}', values: 1x120}
+  - {series: 'barque_keys_saved{job="barque"}', values: 0x120}
+  - {series: 'barque_backup_interval_seconds{job="barque"}', values: 60x120}
+  - {series: 'barque_backup_last_copy_seconds{job="barque"}', values: 0x120}
+  - {series: 'barque_backup_store_failed{job="barque", persistentvolumeclaim="data", task="drill"}', values: 1x120}
+  - {series: 'barque_backup_store_overdue{job="barque", persistentvolumeclaim="data"}', values: 1x120}
+  - {series: 'barque_backup_store_superseded{job="barque"}', values: 1x120}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 2h
+    exp_samples:
+    - {labels: '{alertname="BarqueStoreRunFailed"}', value: 1}
+    - {labels: '{alertname="BarqueStoreBackupOverdue"}', value: 1}
+    - {labels: '{alertname="BarqueStoreTakenOver"}', value: 1}

@@ -9,7 +9,8 @@ use http::Method;
 use master::backups::{self, Verified};
 use serde_json::{Value, json};
 
-use crate::admin::{quorum, status};
+use crate::admin::backup_store::args::SelectionArgs;
+use crate::admin::{backup_store, quorum, status};
 use crate::args::{BackupArgs, BackupCommand, BackupCreateArgs, BackupVerifyArgs, Output};
 use crate::progress::Progress;
 use crate::{Error, kubeconfig};
@@ -24,29 +25,11 @@ const LIST_DEADLINE: Duration = Duration::from_secs(5);
 pub async fn run(args: BackupArgs) -> Result<(), Error> {
     match args.command {
         BackupCommand::Create(args) => create(args).await,
-        BackupCommand::List(options) => {
-            let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
-            let mut masters = Vec::new();
-            for (name, address, view) in status::masters(&client).await {
-                let name = name.unwrap_or_else(|| address.authority());
-                let answer = match view {
-                    Ok(_) => client.request_to(&address, Call::get(PATH).deadline(LIST_DEADLINE)).await,
-                    Err(reason) => {
-                        masters.push(json!({"master": name, "error": reason}));
-                        continue;
-                    }
-                };
-                masters.push(match answer.and_then(|answer| answer.json("the backups")) {
-                    Ok(list) => list,
-                    Err(error) => json!({"master": name, "error": error.to_string()}),
-                });
-            }
-            match options.output {
-                Output::Json => println!("{}", Value::Array(masters)),
-                Output::Text => print!("{}", table::render(&masters)),
-            }
-            Ok(())
-        }
+        BackupCommand::Store(command) => Box::pin(backup_store::run(command)).await,
+        BackupCommand::List(args) => match &args.subject {
+            Some(subject) => backup_store::list::backups(subject, &args).await,
+            None => list(args).await,
+        },
         BackupCommand::Verify(args) => verify(&args),
         BackupCommand::Keys(args) => {
             backups::export_keys(&args.dir, &args.to)?;
@@ -62,6 +45,36 @@ pub async fn run(args: BackupArgs) -> Result<(), Error> {
             Ok(())
         }
     }
+}
+
+async fn list(options: SelectionArgs) -> Result<(), Error> {
+    let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.cluster.kubeconfig))?;
+    let mut masters = Vec::new();
+    for (name, address, view) in status::masters(&client).await {
+        let name = name.unwrap_or_else(|| address.authority());
+        let answer = match view {
+            Ok(_) => client.request_to(&address, Call::get(PATH).deadline(LIST_DEADLINE)).await,
+            Err(reason) => {
+                masters.push(json!({"master": name, "error": reason}));
+                continue;
+            }
+        };
+        masters.push(match answer.and_then(|answer| answer.json("the backups")) {
+            Ok(list) => list,
+            Err(error) => json!({"master": name, "error": error.to_string()}),
+        });
+    }
+    let store = backup_store::list::overview(&client, options.namespace.as_deref(), LIST_DEADLINE).await;
+    let mut text = table::render(&masters);
+    if let Some(store) = store {
+        text += &format!("\n{}\n{}", store.headline(), backup_store::list::table(&store.subjects));
+        masters.iter_mut().for_each(|master| master["store"] = json!(store));
+    }
+    match options.output {
+        Output::Json => println!("{}", Value::Array(masters)),
+        Output::Text => print!("{text}"),
+    }
+    Ok(())
 }
 
 async fn create(args: BackupCreateArgs) -> Result<(), Error> {

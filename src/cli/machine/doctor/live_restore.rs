@@ -110,13 +110,11 @@ fn agrees(file: &Path) -> bool {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return false;
     }
-    eprint!(
+    crate::progress::confirm(&format!(
         "\nWith Docker's live-restore, pods keep running while Docker restarts. Enabling it restarts nothing.\n\
-         Set it in {} and reload Docker? [y/N] ",
+         Set it in {} and reload Docker?",
         file.display()
-    );
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+    ))
 }
 
 /// Edits the file, reloads the engine and waits for the option; restores the file if that fails.

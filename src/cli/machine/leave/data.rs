@@ -27,6 +27,8 @@ const OF_MASTER: &[&str] = &[
     "init-token",
     "former-masters.json",
     "keys-saved",
+    "backup-scratch",
+    "restored-from",
     "repair.json",
     "pki",
     "data",

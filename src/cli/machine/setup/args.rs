@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
+use crate::admin::backup_store::args::SiteArgs;
+
 /// What a machine runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Roles {
@@ -60,6 +62,11 @@ pub struct InitArgs {
     /// Floating address for the API, so that kubectl survives the loss of any machine: an unused address in the masters' network
     #[arg(long, value_name = "IP")]
     pub api_address: Option<IpAddr>,
+    /// Restore a lost cluster and its volumes with the recovery file from `barque backup enable`
+    #[arg(long = "restore", value_name = "FILE", conflicts_with_all = ["pod_range", "service_range"])]
+    pub recovery_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub site: SiteArgs,
 }
 
 fn founder_roles() -> impl TypedValueParser<Value = Roles> {

@@ -7,6 +7,7 @@ use configuration::Invitation;
 use identity::{JoinRole, files};
 use jiff::SignedDuration;
 use master::Network;
+use master::site::{Request, Site};
 
 use super::args::InitArgs;
 use super::config_files::Settings;
@@ -14,6 +15,7 @@ use super::installation::{Installation, unchanged};
 use super::steps::{Admin, Setup};
 use super::summary::{self, HIGHLY_AVAILABLE};
 use super::{address, name, ranges, refused};
+use crate::admin::backup_store::site;
 use crate::admin::{api_address, token};
 use crate::progress::Progress;
 use crate::{Error, machine};
@@ -39,7 +41,12 @@ pub async fn run(args: InitArgs) -> Result<(), Error> {
 async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
     let marker = marker(&setup.found.master.dir);
     setup.found.check_init(setup.roles, marker.exists()).map_err(refused)?;
-    let settings = plan(setup, args).await?;
+    let request = args.recovery_file.as_deref().map(|file| site::request(file, &args.site)).transpose()?;
+    let site = match &request {
+        Some(request) => download(setup, request).await?,
+        None => None,
+    };
+    let settings = plan(setup, args, site.as_ref().and_then(Site::network)).await?;
     let founding = setup.master_options(&settings)?;
     if let (Some(address), Some(options)) = (args.api_address, &founding) {
         setup.progress.begin("Checking the API address");
@@ -48,9 +55,16 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
     }
     setup.offer_live_restore(args.machine.live_restore).await?;
     if let Some(options) = founding {
-        setup.progress.begin("Creating the cluster and its keys");
+        setup.progress.begin(if site.is_some() {
+            "Restoring the cluster's state"
+        } else {
+            "Creating the cluster and its keys"
+        });
         files::write_private(&marker, b"")?;
-        master::enroll(&options, None).await?;
+        match site {
+            Some(site) => site.install(&options, false, &mut |phase| setup.progress.news(phase)).await?,
+            None => drop(master::enroll(&options, None).await?),
+        }
     }
     let admin = setup.start_master(&settings).await?;
     if let Some(address) = args.api_address {
@@ -69,11 +83,29 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
     if let Some(expires) = invitation.and_then(|invitation| invitation.expires) {
         println!("\nThe token gives full control of the cluster: keep it secret. It expires at {expires:.0}.");
     }
+    if let Some(request) = &request {
+        println!("\n{}", site::next_steps(request));
+    }
     Ok(())
 }
 
+/// Downloads the state to restore; `None` if an earlier run of the command has installed it.
+async fn download(setup: &mut Setup, request: &Request) -> Result<Option<Site>, Error> {
+    if setup.found.master.cluster.is_some() {
+        if Site::is_installed(request, &setup.found.master.dir) {
+            return Ok(None);
+        }
+        return Err(refused("this machine has a master already. To restore a cluster here, run `barque leave` first"));
+    }
+    setup.progress.begin("Downloading the cluster's state");
+    let site = Site::download(request, &setup.found.master.dir).await?;
+    setup.progress.done();
+    eprint!("{}", site::describe(&site, request));
+    Ok(Some(site))
+}
+
 /// Checks the machine and decides its name, its address and the cluster's ranges. Changes nothing.
-async fn plan(setup: &mut Setup, args: &InitArgs) -> Result<Settings, Error> {
+async fn plan(setup: &mut Setup, args: &InitArgs, restored: Option<Network>) -> Result<Settings, Error> {
     let (flags, roles) = (&args.machine, setup.roles);
     setup.found.check_flags(roles, flags).map_err(refused)?;
     let address = flags.address.or(setup.found.address(roles)).map_or_else(address::discover, Ok).map_err(refused)?;
@@ -86,19 +118,24 @@ async fn plan(setup: &mut Setup, args: &InitArgs) -> Result<Settings, Error> {
                 .map_err(refused)?;
             None
         }
-        None => Some(choose_ranges(&mut setup.progress, args).await?),
+        None => Some(choose_ranges(&mut setup.progress, args, restored).await?),
     };
     let name = flags.name.clone().or_else(|| setup.found.name(address)).unwrap_or_else(|| name::of_host(address));
     let masters = vec![SocketAddr::new(address, setup.found.ports().api).into()];
     Ok(Settings { name, address, masters, network })
 }
 
-async fn choose_ranges(progress: &mut Progress, args: &InitArgs) -> Result<Network, Error> {
+async fn choose_ranges(progress: &mut Progress, args: &InitArgs, restored: Option<Network>) -> Result<Network, Error> {
     progress.begin("Choosing address ranges");
     let used = ranges::used().await?;
-    let network = ranges::choose(args.pod_range.as_deref(), args.service_range.as_deref(), &used).map_err(refused)?;
-    let warnings = ranges::check(&network, &used)
-        .map_err(|collision| refused(format!("{collision}: choose another range, or omit the flag")))?;
+    let (network, remedy) = match restored {
+        Some(network) => (network, "a restored cluster keeps its ranges, so use machines in another network"),
+        None => (
+            ranges::choose(args.pod_range.as_deref(), args.service_range.as_deref(), &used).map_err(refused)?,
+            "choose another range, or omit the flag",
+        ),
+    };
+    let warnings = ranges::check(&network, &used).map_err(|collision| refused(format!("{collision}: {remedy}")))?;
     progress.done();
     eprintln!("    Pods get addresses from {}, Services from {}.", network.pods, network.services);
     for warning in warnings {

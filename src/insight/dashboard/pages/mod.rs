@@ -1,5 +1,6 @@
 //! The pages that a master renders.
 
+mod backups;
 mod changes;
 mod events;
 mod nodes;
@@ -41,6 +42,7 @@ pub fn page(view: &Inspector<'_>, route: &Route, surroundings: &Surroundings<'_>
         Page::Nodes => nodes::render(view, route, samples, history),
         Page::Workloads => workloads::render(view, route, history),
         Page::Changes => changes::page(view, route),
+        Page::Backups => backups::page(view, route),
         Page::Objects if route.resource == "events" => events::render(view, route),
         Page::Objects => objects::render(view, route)?,
         Page::Object => object::render(view, route, samples, history)?,

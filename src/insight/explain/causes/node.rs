@@ -6,6 +6,7 @@ use state::{Stored, Term};
 
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use super::{candidates, node_conditions, shutdown};
+use crate::backups;
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Lookup};
 use crate::summaries::{self, Node, Workload};
@@ -85,7 +86,9 @@ fn not_ready(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
         .problem(format!("{name} is not Ready: {why}{}.", if held.is_some() { ", and evictions are held" } else { "" }))
         .because(format!("Its condition Ready has been {} for {since}: {}", ready.status, ready.reason))
         .because_of(held);
-    Some(finding.fix(remedy))
+    let (finding, is_down) =
+        (finding.fix(remedy), is_silent && ready.status == "Unknown" || ready.reason == SHUTTING_DOWN);
+    Some(if is_down { backups::with_node_restore(view, &stored.key.name, finding) } else { finding })
 }
 
 /// Why a node gives its pods no cluster network; `None` if it does.

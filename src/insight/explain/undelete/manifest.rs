@@ -9,14 +9,19 @@ use crate::finding::ObjectRef;
 use crate::inspector::Inspector;
 
 /// The step that undoes a deletion. `manifest` is the object as it was.
-pub(super) fn step(view: &Inspector<'_>, deletion: &Entry, mut manifest: Value) -> Step {
-    let [version, kind] = ["apiVersion", "kind"].map(|field| manifest[field].as_str().unwrap_or_default());
-    let object = ObjectRef { kind: kind.to_owned(), ..view.name(&deletion.key) };
+pub(super) fn step(view: &Inspector<'_>, deletion: &Entry, manifest: Value) -> Step {
+    let kind = manifest["kind"].as_str().unwrap_or_default().to_owned();
+    creation(ObjectRef { kind, ..view.name(&deletion.key) }, &deletion.uid, manifest)
+}
+
+/// The step that creates an object as it was when it had this uid.
+pub(super) fn creation(object: ObjectRef, uid: &str, mut manifest: Value) -> Step {
+    let (version, resource) = (manifest["apiVersion"].as_str().unwrap_or_default(), object.key().resource);
     let scope = if object.namespace.is_empty() { String::new() } else { format!("/namespaces/{}", object.namespace) };
-    let (root, plural) = (if version.contains('/') { "apis" } else { "api" }, deletion.key.resource.plural());
+    let (root, plural) = (if version.contains('/') { "apis" } else { "api" }, resource.plural());
     let path = format!("/{root}/{version}{scope}/{plural}");
-    renew(&mut manifest, deletion.key.resource.as_str());
-    Step { object, uid: deletion.uid.to_string(), path, manifest }
+    renew(&mut manifest, resource.as_str());
+    Step { object, uid: uid.to_owned(), path, manifest }
 }
 
 /// Whether a client has set this field of the spec, and not the cluster.

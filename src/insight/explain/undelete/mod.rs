@@ -2,6 +2,7 @@
 //! The caller creates them like any other objects. So undelete needs no rights or write path of its own.
 
 mod claims;
+mod from_backup;
 mod manifest;
 mod mounts;
 mod volumes;
@@ -14,6 +15,7 @@ use serde_json::Value;
 use state::journal::{DEFINITIONS, Entry, Verb};
 
 use self::claims::Claims;
+pub use self::from_backup::from_backup;
 use self::mounts::Mounts;
 use self::volumes::CLAIMS;
 use crate::finding::ObjectRef;

@@ -26,7 +26,9 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
             ));
         }
     }
-    if seen.local.is_none() && seen.answering().any(|(_, facts)| facts.backups.is_some()) {
+    // A store has the state and its keys, and findings of its own.
+    let has_store = seen.cluster.backup_store.as_ref().is_some_and(|store| store.enabled && store.state.is_some());
+    if !has_store && seen.local.is_none() && seen.answering().any(|(_, facts)| facts.backups.is_some()) {
         found.extend(freshness(seen));
         found.extend(copies(seen));
         found.extend(keys(seen));
@@ -58,7 +60,7 @@ fn copies(seen: &Observation) -> Option<Finding> {
             if seen.answering().any(|(_, facts)| is_configured(facts)) {
                 check
             } else {
-                "Set `backups.copyTo` or `backups.hook` in their configurations, restart them, and run `barque backup create`."
+                "Run `barque backup enable`, which also backs up volumes. For the state alone, set `backups.copyTo` or `backups.hook` of the masters."
             },
         ));
     };

@@ -4,6 +4,7 @@
 //! in `docs/operations.md`, and, if a master knows the fact, a metric and a rule in `config/alerts.yaml`.
 
 mod api_address;
+mod backup_store;
 mod backups;
 mod certificates;
 mod damage;
@@ -35,6 +36,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         storage::find,
         certificates::find,
         backups::find,
+        backup_store::find,
         nodes::find,
     ];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();

@@ -20,6 +20,7 @@ use state::Stored;
 use self::matching::CLAIMS;
 use super::diagnosis::Diagnosis;
 use super::{candidates, node, template};
+use crate::backups;
 use crate::finding::{Cause, Finding, Severity};
 use crate::inspector::{Inspector, Lookup, Purpose};
 use crate::summaries::{self, Basic, PodHealth};
@@ -133,6 +134,9 @@ pub(super) fn of_claim<'a>(view: &Inspector<'a>, stored: &Stored, purpose: Purpo
 
 /// What is wrong with a claim whichever pod uses it.
 fn fault(view: &Inspector<'_>, stored: &Stored, claim: &PersistentVolumeClaim, is_needed: bool) -> Option<Finding> {
+    if claims::restore_of(claim).is_some() {
+        return backups::restore_in_progress(view, stored);
+    }
     if let Some(volume) = claims::bound_volume(claim) {
         return lost_volume(view, stored, volume);
     }
@@ -178,5 +182,5 @@ fn lost_volume(view: &Inspector<'_>, claim: &Stored, volume: &str) -> Option<Fin
         .only_if(failure.severity == Severity::Problem)
         .because(failure.summary)
         .fix("Bring that node back. To start without the data, delete the node, the claim and the pod.");
-    Some(finding)
+    Some(if finding.severity == Severity::Problem { backups::with_node_restore(view, host, finding) } else { finding })
 }

@@ -1,0 +1,98 @@
+//! Requests to masters about the store.
+
+use std::time::Duration;
+
+use backup_model::api::{ClaimName, Request, STORE};
+use backup_model::{Backup, Overview, Record};
+use client::{Call, Client};
+use explain::text::printable;
+use http::Method;
+use jiff::Timestamp;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::args::ClusterArgs;
+use crate::Error;
+use crate::admin::quorum;
+use crate::insight::request;
+
+/// A master may have to wait for the store.
+const DEADLINE: Duration = Duration::from_secs(45);
+/// How often a command that waits asks for progress.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct Connection {
+    pub client: Client,
+    /// That of the kubeconfig's context.
+    namespace: Option<String>,
+}
+
+impl Connection {
+    pub fn open(args: &ClusterArgs) -> Result<Self, Error> {
+        request::connect(args.kubeconfig.clone()).map(|(client, namespace)| Self { client, namespace })
+    }
+
+    pub fn claim(&self, namespace: Option<&str>, name: &str) -> ClaimName {
+        let namespace = namespace.or(self.namespace.as_deref()).unwrap_or("default");
+        ClaimName { namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// Every request may be repeated.
+    pub fn call(request: &Request) -> Call {
+        Call::new(Method::POST, STORE).json(&json!(request)).repeatable().deadline(DEADLINE)
+    }
+
+    pub async fn ask<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
+        self.send(Self::call(&request)).await
+    }
+
+    /// `None` without a store.
+    pub async fn overview(&self) -> Result<Option<Overview>, Error> {
+        self.send(Call::get(STORE).deadline(DEADLINE)).await
+    }
+
+    pub async fn store(&self) -> Result<Overview, Error> {
+        self.overview()
+            .await?
+            .ok_or_else(|| refused("this cluster has no backup store: see `barque backup enable --help`"))
+    }
+
+    pub async fn records(&self, claim: &ClaimName) -> Result<Vec<Record>, Error> {
+        self.ask(Request::Records(Some(claim.clone()))).await
+    }
+
+    async fn send<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
+        let answer = quorum::guard(&self.client, async { self.client.json(call).await.map_err(explain) }).await?;
+        serde_json::from_value(answer).map_err(|_| refused("failed to decode the master's answer: use its release"))
+    }
+}
+
+pub fn explain(error: client::Error) -> Error {
+    match error {
+        client::Error::Api { code: 404, .. } => refused(request::TOO_OLD),
+        client::Error::Api { code: 400 | 409 | 424, message, .. } => refused(message),
+        other => other.into(),
+    }
+}
+
+pub fn refused(message: impl AsRef<str>) -> Error {
+    Error::Backup(printable(message.as_ref()))
+}
+
+/// The newest backup as of `at` among the records of a claim's name.
+pub fn newest<'a>(
+    records: &'a [Record],
+    claim: &ClaimName,
+    at: Option<Timestamp>,
+) -> Result<(&'a Record, &'a Backup), Error> {
+    let found = records.iter().filter_map(|record| Some((record, record.backup_at(at)?)));
+    found.max_by_key(|(_, backup)| backup.time).ok_or_else(|| {
+        let ClaimName { namespace, name } = claim;
+        refused(match records.iter().flat_map(|record| &record.backups).map(|backup| backup.time).min() {
+            Some(oldest) => {
+                format!("claim {namespace}/{name} has no backup as old as --at: the oldest is of {oldest:.0}")
+            }
+            None => format!("claim {namespace}/{name} has no backup: check its name and -n with `barque backup list`"),
+        })
+    })
+}

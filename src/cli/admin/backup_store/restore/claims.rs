@@ -1,0 +1,143 @@
+//! The plans for one claim, and for the claims of a lost node.
+
+use backup_model::api::ClaimName;
+use backup_model::{Backup, Record, restore, text};
+use base::percent::encode;
+use explain::ObjectRef;
+use explain::undelete::Step;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use objects::conditions;
+use objects::quantity::Quantity;
+use placement::claims;
+use serde_json::{Value, json};
+
+use super::plan::{Plan, claims_path, decode, find};
+use crate::Error;
+use crate::admin::backup_store::args::RestoreArgs;
+use crate::admin::backup_store::connection::{Connection, newest, refused};
+
+const VOLUMES: &str = "/api/v1/persistentvolumes";
+
+pub async fn of_claim(connection: &Connection, source: ClaimName, args: &RestoreArgs) -> Result<Plan, Error> {
+    let (records, mut plan) = (connection.records(&source).await?, Plan::default());
+    let (record, backup) = newest(&records, &source, args.at)?;
+    let target = ClaimName { name: args.copy.clone().unwrap_or(source.name), namespace: source.namespace };
+    let present: Option<PersistentVolumeClaim> =
+        find(&connection.client, &claims_path(&target.namespace), &target.name).await?;
+    if let Some(present) = &present {
+        let own = record_of(connection, &target, present).await?;
+        // An interrupted command may be repeated after the cluster has finished, and pods have written more.
+        if own.restored.as_ref() == Some(&backup.snapshot) && !args.again {
+            let how = if args.copy.is_some() { "delete it first" } else { "pass --again" };
+            let (name, backup) = (&target.name, text::backup(backup, base::clock::now()));
+            plan.lines.push(format!(
+                "Claim {name} was restored already from {backup}. To discard what was written since, {how}."
+            ));
+            return Ok(plan);
+        }
+        let is_unfinished = claims::restore_of(present).is_some() && own.restore.is_none_or(|it| it.former.is_none());
+        if args.copy.is_some() && !is_unfinished {
+            return Err(refused(format!(
+                "claim {}/{} exists: choose another name for --as",
+                target.namespace, target.name
+            )));
+        }
+    }
+    plan.add(target.clone(), (record, backup), args.size);
+    let claim = match present {
+        Some(claim) => claim,
+        None => decode(&plan.objects.steps.push_mut(creation(&target, record, args.size)).manifest)?,
+    };
+    restore::check_target(&claim, &record.template, backup, args.size).map_err(refused)?;
+    if let Some(volume) = claims::bound_volume(&claim).filter(|_| claims::restore_of(&claim).is_none()) {
+        let is_local = find(&connection.client, VOLUMES, volume).await?.as_ref().is_none_or(claims::is_local);
+        let kept = if is_local { "is kept for at least a day, unless its space is needed" } else { "is retained" };
+        plan.lines
+            .push(format!("Its pods are stopped, and start again on a new local volume. The volume {volume} {kept}."));
+    }
+    // A claim that was deleted by mistake may have been replaced by an empty one, and that backed up.
+    let earlier = records.iter().filter(|other| other.subject != record.subject).filter_map(|it| it.backup_at(args.at));
+    if let Some(Backup { time, .. }) = earlier.max_by_key(|backup| backup.time) {
+        plan.lines.push(format!("An earlier claim of this name has backups too. For its newest, pass --at {time:.0}."));
+    }
+    Ok(plan)
+}
+
+async fn record_of(connection: &Connection, name: &ClaimName, claim: &PersistentVolumeClaim) -> Result<Record, Error> {
+    let mut records = connection.records(name).await?.into_iter();
+    Ok(records.find(|record| claim.metadata.uid.as_ref() == Some(&record.subject.uid)).unwrap_or_default())
+}
+
+fn creation(ClaimName { namespace, name }: &ClaimName, source: &Record, size: Option<i64>) -> Step {
+    let mut manifest = source.template.clone();
+    // Labels would make a copy part of the original's release or operator.
+    if *name != source.subject.name {
+        manifest["metadata"] = json!({});
+    }
+    manifest["metadata"]["name"] = json!(name);
+    if let Some(size) = size {
+        manifest["spec"]["resources"] = json!({"requests": {"storage": Quantity::from_bytes(size).to_string()}});
+    }
+    restore::hold(&mut manifest);
+    let (kind, resource) = ("PersistentVolumeClaim".to_owned(), "persistentvolumeclaims".to_owned());
+    let object = ObjectRef { kind, resource, namespace: namespace.clone(), name: name.clone() };
+    Step { object, uid: String::new(), path: claims_path(namespace), manifest }
+}
+
+pub async fn of_node(connection: &Connection, node: &str, at: Option<Timestamp>) -> Result<Plan, Error> {
+    let (client, mut plan) = (&connection.client, Plan::default());
+    let found: Option<Value> = find(client, "/api/v1/nodes", node).await?;
+    if found.as_ref().is_some_and(|found| conditions::is_true(&found["status"], "Ready")) {
+        return Err(refused(format!(
+            "node {node} is Ready, and has newer data than any backup: restore single claims instead"
+        )));
+    }
+    let volumes =
+        client.list(&format!("{VOLUMES}?labelSelector={}", encode(&format!("{}={node}", claims::NODE_LABEL)))).await?;
+    for volume in volumes["items"].as_array().into_iter().flatten() {
+        let volume: PersistentVolume = decode(volume)?;
+        let reference = volume.spec.and_then(|spec| spec.claim_ref).unwrap_or_default();
+        let (Some(namespace), Some(name), Some(volume)) = (reference.namespace, reference.name, volume.metadata.name)
+        else {
+            continue;
+        };
+        let Some(claim) = find::<PersistentVolumeClaim>(client, &claims_path(&namespace), &name).await? else {
+            continue;
+        };
+        let target = ClaimName { namespace, name };
+        let record = record_of(connection, &target, &claim).await?;
+        let former = record.restore.as_ref().and_then(|restore| restore.former.as_ref());
+        if claims::bound_volume(&claim) != Some(&volume) && former.is_none_or(|former| former.volume != volume) {
+            continue;
+        }
+        if let Some(restore) = record.restore.clone().filter(|restore| at.is_none() && !restore.is_cancelled) {
+            plan.add(target, (&Record::new(restore.source, ""), &restore.backup), None);
+            continue;
+        }
+        match record.backup_at(at) {
+            Some(_) if claim.metadata.deletion_timestamp.is_some() => plan
+                .lines
+                .push(format!("Claim {} is being deleted. Restore it by its name once it is gone.", record.subject)),
+            Some(backup) => {
+                plan.add(target, (&record, backup), restore::larger_size(backup, claims::requested_bytes(&claim)))
+            }
+            None => plan
+                .lines
+                .push(format!("Claim {}/{} has NO BACKUP, and its pods keep waiting.", target.namespace, target.name)),
+        }
+    }
+    match (plan.restores.is_empty(), plan.lines.is_empty()) {
+        (false, _) => plan
+            .lines
+            .push(format!("Their pods are deleted by force, and start on other nodes. Make sure that {node} is off.")),
+        (true, false) => {
+            return Err(refused(format!("no claim on node {node} can be restored. {}", plan.lines.join(" "))));
+        }
+        (true, true) if found.is_none() => {
+            return Err(refused(format!("node {node} not found, and no claim has its data there")));
+        }
+        (true, true) => plan.lines.push(format!("No claim has its data on node {node}.")),
+    }
+    Ok(plan)
+}

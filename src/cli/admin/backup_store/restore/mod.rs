@@ -1,0 +1,112 @@
+//! `barque restore`: shows a plan, creates missing objects with the user's permissions, and follows the cluster's work.
+
+mod claims;
+mod follow;
+mod namespace;
+mod plan;
+
+use std::io::IsTerminal;
+
+use backup_model::api::Request;
+use backup_model::restore::SUSPENDED_LABEL;
+use base::percent::encode;
+use client::PatchKind;
+use explain::text::{counted, paragraph, printable};
+use serde_json::json;
+
+use self::plan::Plan;
+use super::args::{RestoreArgs, Target};
+use super::connection::{Connection, refused};
+use crate::insight::undelete;
+use crate::{Error, progress};
+
+/// Runs the command.
+pub async fn run(args: RestoreArgs) -> Result<(), Error> {
+    check_flags(&args)?;
+    let connection = &Connection::open(&args.cluster)?;
+    let claim = |name: &str| connection.claim(args.namespace.as_deref(), name);
+    let plan = match &args.target {
+        Target::CronJobs => return resume_cron_jobs(connection, &args).await,
+        Target::Claim(name) if args.cancel => return follow::cancel(connection, claim(name)).await,
+        Target::Claim(name) => claims::of_claim(connection, claim(name), &args).await?,
+        Target::Node(name) => claims::of_node(connection, name, args.at).await?,
+        Target::Namespace(name) => namespace::plan(connection, name, &args).await?,
+    };
+    print!("{}", plan.lines.iter().map(|line| paragraph("", &printable(line))).collect::<String>());
+    if args.dry_run || plan.objects.steps.is_empty() && plan.restores.is_empty() {
+        println!("Nothing was changed.");
+        return Ok(());
+    }
+    if !args.yes && std::io::stdin().is_terminal() && !progress::confirm("Continue?") {
+        return Err(refused("nothing was changed"));
+    }
+    perform(connection, plan).await
+}
+
+fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
+    let (is_claim, is_namespace) =
+        (matches!(args.target, Target::Claim(_)), matches!(args.target, Target::Namespace(_)));
+    let is_cron_jobs = matches!(args.target, Target::CronJobs);
+    let misplaced = [
+        ("--cancel", args.cancel && !is_claim),
+        ("--again", args.again && (!is_claim || args.copy.is_some())),
+        ("--size", args.size.is_some() && !is_claim),
+        ("--as", args.copy.is_some() && !is_claim && !is_namespace),
+        ("--without-data", args.without_data && !is_namespace),
+        ("--namespace", args.namespace.is_some() && !is_claim && !is_cron_jobs),
+        ("--at", args.at.is_some() && is_cron_jobs),
+    ];
+    match misplaced.into_iter().find(|(_, is_misplaced)| *is_misplaced) {
+        Some((flag, _)) => {
+            Err(Error::Usage(format!("{flag} does not apply to this kind: see `barque restore --help`")))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
+    let print = |one: &undelete::Restored| print!("{}", one.render().replacen("restored ", "created  ", 1));
+    let created = undelete::perform(&connection.client, &plan.objects, print).await;
+    let failed: Vec<_> = created.iter().filter(|one| one.error.is_some()).collect();
+    let incomplete = || {
+        refused(format!(
+            "failed to create {}: remove the cause, and repeat the command",
+            counted(failed.len(), "object")
+        ))
+    };
+    if failed.iter().any(|one| ["Namespace", "PersistentVolumeClaim"].contains(&one.object.kind.as_str())) {
+        return Err(incomplete());
+    }
+    let mut begun = Vec::new();
+    for request in plan.restores {
+        let snapshot = request.snapshot.clone();
+        begun.push((connection.ask(Request::Restore(Box::new(request))).await?, snapshot));
+    }
+    follow::restores(connection, begun).await?;
+    if failed.is_empty() { Ok(()) } else { Err(incomplete()) }
+}
+
+async fn resume_cron_jobs(connection: &Connection, args: &RestoreArgs) -> Result<(), Error> {
+    let scope =
+        args.namespace.as_ref().map(|namespace| format!("/namespaces/{}", encode(namespace))).unwrap_or_default();
+    let listed = connection
+        .client
+        .list(&format!("/apis/batch/v1{scope}/cronjobs?labelSelector={}", encode(SUSPENDED_LABEL)))
+        .await?;
+    let suspended = listed["items"].as_array().map_or(&[][..], Vec::as_slice);
+    for cron_job in suspended {
+        let [namespace, name] = ["namespace", "name"].map(|key| cron_job["metadata"][key].as_str().unwrap_or_default());
+        if !args.dry_run {
+            let patch = json!({"metadata": {"labels": {SUSPENDED_LABEL: null}}, "spec": {"suspend": false}});
+            connection
+                .client
+                .patch(&format!("/apis/batch/v1/namespaces/{namespace}/cronjobs/{name}"), PatchKind::Merge, &patch)
+                .await?;
+        }
+        println!("CronJob {namespace}/{name} {} resumed.", if args.dry_run { "would be" } else { "is" });
+    }
+    if suspended.is_empty() {
+        println!("No CronJob is suspended by a restore.");
+    }
+    Ok(())
+}

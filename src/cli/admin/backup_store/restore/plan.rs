@@ -1,0 +1,61 @@
+//! What a restore will do.
+
+use backup_model::api::{ClaimName, RestoreRequest};
+use backup_model::{Backup, Consistency, Record, text};
+use base::percent::encode;
+use client::Client;
+use explain::undelete::Restoration;
+use serde_json::Value;
+use views::View;
+
+use crate::Error;
+use crate::admin::backup_store::connection::refused;
+
+#[derive(Default)]
+pub struct Plan {
+    /// Its description.
+    pub lines: Vec<String>,
+    /// The objects to create first. New claims are marked, so that no pod starts with them.
+    pub objects: Restoration,
+    /// The claims to fill.
+    pub restores: Vec<RestoreRequest>,
+}
+
+impl Plan {
+    pub fn add(&mut self, target: ClaimName, (record, backup): (&Record, &Backup), size: Option<i64>) {
+        let mut line =
+            format!("Claim {}/{} gets {}.", target.namespace, target.name, text::backup(backup, base::clock::now()));
+        if let Some(size) = size {
+            line += &format!(" Its size becomes {}.", text::size(size.unsigned_abs()));
+        }
+        if backup.consistency == Consistency::Live {
+            line += " A database may not start from live files.";
+        }
+        if backup.generation < record.generation {
+            line += " Its repository was found damaged, so this may fail.";
+        }
+        self.lines.push(line);
+        self.restores.push(RestoreRequest {
+            target,
+            source: record.subject.clone(),
+            snapshot: backup.snapshot.clone(),
+            size,
+        });
+    }
+}
+
+pub fn claims_path(namespace: &str) -> String {
+    format!("/api/v1/namespaces/{}/persistentvolumeclaims", encode(namespace))
+}
+
+/// An object of a collection, if it exists.
+pub async fn find<T: View>(client: &Client, collection: &str, name: &str) -> Result<Option<T>, Error> {
+    match client.get(&format!("{collection}/{}", encode(name))).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => decode(&found?).map(Some),
+    }
+}
+
+pub fn decode<T: View>(object: &Value) -> Result<T, Error> {
+    views::from_value(object).map_err(|error| refused(format!("failed to decode an object: {error}")))
+}

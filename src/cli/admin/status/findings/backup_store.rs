@@ -1,0 +1,57 @@
+//! Findings about the backups in the store.
+
+use backup_model::Task;
+
+use crate::admin::status::finding::Finding;
+use crate::admin::status::finding::Severity::{Critical, Info, Warning};
+use crate::admin::status::observation::Observation;
+
+const SEE_LIST: &str = "`barque backup list` shows the cause and the remedy. The cluster retries by itself.";
+
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let Some(store) = &seen.cluster.backup_store else { return Vec::new() };
+    let mut found = Vec::new();
+    if let Some(other) = store.superseded_by.as_ref().filter(|_| store.enabled) {
+        found.push(Critical.finding(
+            "store-taken-over",
+            format!("This cluster was restored elsewhere as {other}, which has taken the backup store over. Nothing is backed up here."),
+            "Shut down one of the two. To keep this one, run `barque backup enable` with --take-over.",
+        ));
+    }
+    for (task, problems) in &store.failed {
+        let code = match task {
+            Task::Backup => "store-backup-failed",
+            Task::Drill => "store-drill-failed",
+            Task::Prune => "store-prune-failed",
+            Task::Restore => "restore-failed",
+        };
+        found.extend(
+            problems
+                .text()
+                .map(|names| Warning.finding(code, format!("The last {} of {names} failed.", task.name()), SEE_LIST)),
+        );
+    }
+    found.extend(store.overdue.text().map(|names| {
+        Warning.finding("store-backup-overdue", format!("The backup of {names} is more than six hours late."), SEE_LIST)
+    }));
+    found.extend(store.damaged.text().map(|names| {
+        let message =
+            format!("Earlier backups of {names} are in a damaged repository; later ones do not depend on it.");
+        Info.finding("store-damaged", message, "Check the store's disks, and that no lifecycle rule deletes its files.")
+    }));
+    found.extend(store.restoring.text().map(|names| {
+        Info.finding(
+            "restoring",
+            format!("Pods wait for the restore of {names}."),
+            "`barque backup list` shows the progress.",
+        )
+    }));
+    found.extend(store.live.text().filter(|_| store.enabled).map(|names| {
+        Info.finding(
+            "store-backup-live",
+            format!("The backup of {names} is of live files, not of a snapshot: a database that was writing may not start from it."),
+            "Annotate a database's pod with dump.backup.barque/command, or enable snapshots: `barque backup list` says what is missing.",
+        )
+    }));
+    found
+}

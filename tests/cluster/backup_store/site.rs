@@ -1,0 +1,114 @@
+//! The restore of a whole cluster from its recovery file.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use harness::fixture::run;
+use harness::s3;
+use serde_json::json;
+use testkit::{require, until};
+
+use super::{BARQUE, CLAIM, NEEDS, Shop};
+use crate::deployed::{Place, Running, free_ports, kubectl};
+
+fn restore(place: &Place, recovery: &Path, flags: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(BARQUE);
+    command.args(["master", "restore", "--config", place.arguments()[2], "--recovery-file"]).arg(recovery);
+    run(command.args(flags)).map_err(|error| error.to_string())
+}
+
+/// Starts a restored master and a new node, and returns them with the rows of the claim, once its pod runs.
+fn start(place: &Place, kubeconfig: &Path) -> ([Running; 2], String) {
+    let master = place.start_ready();
+    place.kubeconfig(kubeconfig, &[&place.api]);
+    let [dir, token, config, log] = ["node", "token", "json", "node-log"].map(|name| place.dir.with_extension(name));
+    fs::write(&token, administer(kubeconfig, "token create --role node").unwrap()).unwrap();
+    let [port, gateway] = free_ports();
+    let file = json!({"name": "new-node", "dir": dir, "kubeletDir": dir.join("kubelet"), "masters": [place.api],
+        "tokenFile": token, "address": "127.0.0.1", "port": port, "gateway": format!("127.0.0.1:{gateway}"), "runtime": "sim"});
+    fs::write(&config, file.to_string()).unwrap();
+    let node = Running::barque(&["node", "--config", config.to_str().unwrap()], &log);
+    let get = |what: &str| kubectl(kubeconfig, &format!("-n shop get {what}")).unwrap_or_default();
+    until("the pod", || get("pod db-0 -o jsonpath={.status.phase},{.spec.nodeName}") == "Running,new-node");
+    let volume = get("pvc data-db-0 -o jsonpath={.spec.volumeName}");
+    ([master, node], fs::read_to_string(dir.join("agent/volumes").join(volume).join("data/rows")).unwrap())
+}
+
+fn administer(kubeconfig: &Path, line: &str) -> Result<String, harness::Error> {
+    run(Command::new(BARQUE).args(line.split(' ')).arg("--kubeconfig").arg(kubeconfig))
+}
+
+#[test]
+fn recovery_file_restores_everything_elsewhere_and_the_former_cluster_stops_writing() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let (shop, folder) = (Shop::protected(1, 1), tempfile::tempdir().unwrap());
+    let (recovery, kubeconfig) = (shop.server.file("recovery.json"), folder.path().join("kubeconfig"));
+    shop.kubectl("create secret generic login --from-literal=word=abc");
+    shop.kubectl("create cronjob report --image=any --schedule=@yearly");
+    let first = shop.back_up();
+    shop.apply(&json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "unsaved"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}}}));
+    shop.mount("unsaved");
+    shop.write("second");
+    shop.kubectl("delete pvc unsaved --wait=false");
+    shop.ok("keys replace");
+    shop.back_up();
+
+    let [rehearsal, new] = ["rehearsal", "new"].map(|name| Place::make(folder.path(), name, "127.0.0.2", None));
+    assert!(restore(&new, &recovery, &[]).unwrap_err().contains("still running"));
+    assert!(restore(&new, &recovery, &["--rehearsal"]).unwrap_err().contains("separate network"));
+    shop.cluster.signal(shop.cluster.leader().unwrap().pid, nix::sys::signal::Signal::SIGKILL).unwrap();
+    assert!(restore(&new, &recovery, &[]).unwrap_err().contains("--state-only"));
+    shop.cluster.barque(&["down"]).unwrap();
+    let (text, wrong) = (fs::read_to_string(&recovery).unwrap(), folder.path().join("wrong.json"));
+    for (content, words) in [
+        (text.replace(r#""key": ""#, r#""key": "0"#), "does not have the key"),
+        (text.replace("first-s3", "expired"), "check the credentials"),
+        (text.replace("prod", "empty"), "has no backup"),
+        (text[..text.len() / 2].to_owned(), "incomplete"),
+    ] {
+        fs::write(&wrong, content).unwrap();
+        let refusal = restore(&new, &wrong, &[]).unwrap_err();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+
+    let stored = shop.server.paths(&[]).unwrap();
+    restore(&rehearsal, &recovery, &["--rehearsal", "--at", &first]).unwrap();
+    assert_eq!(start(&rehearsal, &kubeconfig).1, "first");
+    assert_eq!(shop.server.paths(&[]).unwrap(), stored);
+
+    assert!(restore(&new, &recovery, &["-o", "json"]).unwrap().contains(r#""shop/unsaved":"lost""#));
+    let (_running, rows) = start(&new, &kubeconfig);
+    assert_eq!(rows, "second");
+    let get = |what: &str| kubectl(&kubeconfig, &format!("-n shop get {what}")).unwrap();
+    assert_eq!(get("nodes -o name").trim(), "node/new-node");
+    let fields = "jsonpath={..data.word},{..spec.suspend},{..status.phase}";
+    assert_eq!(get(&format!("secret/login cronjob/report pod/unsaved -o {fields}")), "YWJj,true,Pending");
+    administer(&kubeconfig, "backup now pvc/data-db-0 -n shop").unwrap();
+
+    shop.cluster.up().unwrap();
+    assert_eq!(until("the finding", || shop.finding("store-taken-over")), "critical");
+    shop.refused("backup prune", "took it over");
+    shop.refused(&shop.server.enable(), "--take-over");
+    shop.ok(&format!("{} --take-over", shop.server.enable()));
+    assert!(administer(&kubeconfig, "backup now state").unwrap_err().to_string().contains("took it over"));
+}
+
+#[test]
+fn restore_of_only_the_state_keeps_the_newer_data_of_surviving_nodes() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::protected(1, 1);
+    shop.write("unsaved");
+    let (master, dir) = (shop.cluster.leader().unwrap().pid, shop.cluster.dir().join("master-1"));
+    shop.cluster.signal(master, nix::sys::signal::Signal::SIGKILL).and_then(|()| shop.cluster.ended(master)).unwrap();
+    let config = fs::read(dir.join("config.json")).unwrap();
+    fs::remove_dir_all(&dir).and(fs::create_dir(&dir)).and(fs::write(dir.join("config.json"), config)).unwrap();
+    let mut command = Command::new(BARQUE);
+    command.args(["master", "restore", "--state-only", "--config"]).arg(dir.join("config.json"));
+    run(command.arg("--recovery-file").arg(shop.server.file("recovery.json"))).unwrap();
+    shop.cluster.up().unwrap();
+    shop.back_up();
+    assert_eq!(shop.read("shop", CLAIM), "unsaved");
+    assert_eq!(shop.subject(CLAIM)["backups"], 2);
+}
