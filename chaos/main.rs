@@ -119,6 +119,12 @@ enum What {
         #[arg(long, default_value_t = 10.0)]
         minutes: f64,
     },
+    /// Backups of PostgreSQL to S3 and their restores, while agent, leader and server die in each phase; then a planted fault
+    Restore {
+        /// Only three of the faults
+        #[arg(long)]
+        quick: bool,
+    },
     /// PostgreSQL on a claim, whose clients note each acknowledged row, through the faults of its node and of the masters
     Database {
         /// Rounds of all faults
@@ -218,6 +224,7 @@ fn main() -> ExitCode {
                 | What::Planted { .. }
                 | What::Timers
                 | What::Database { .. }
+                | What::Restore { .. }
                 | What::ApiAddress { .. }
         )
     );
@@ -292,6 +299,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
             absence::measure(&cluster(MASTERS, "docker")?, minutes_long(*minutes)).await
         }
         What::ApiAddress { rounds, only, untimed } => scenario::api_address::run(*rounds, only, !untimed).await,
+        What::Restore { quick } => database::backups::run(*quick),
         What::Database { runs, only } => database::run(*runs, only).await,
         What::Upgrade { from, steps } => upgrade::measure(from, &Cluster::binary_beside()?, *steps).await,
         What::Backup { objects } => {

@@ -1,5 +1,6 @@
 //! A database on a claim: every row that PostgreSQL has acknowledged must be there once, whatever died meanwhile.
 
+pub mod backups;
 mod engine;
 mod faults;
 mod large_image;
@@ -34,16 +35,24 @@ const DISK: &str = "3G";
 
 /// Runs the faults whose name contains `only`, as often as said.
 pub async fn run(runs: usize, only: &str) -> Result<bool, Error> {
+    let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.name().contains(only)).collect();
+    with_cluster(DISK, |cluster, engine| under_faults(cluster, engine, runs, &faults))
+}
+
+/// Runs a scenario on a cluster with an engine of its own.
+fn with_cluster(
+    disk_size: &str,
+    scenario: impl FnOnce(&Cluster, &mut Engine) -> Result<bool, Error>,
+) -> Result<bool, Error> {
     let mut engine = Engine::start()?;
     harness::ensure_postgres_image()?;
     let shape = Shape { masters: 3, nodes: 3, runtime: "docker" };
     let mut disk = None;
     let cluster = Cluster::start_in(&Cluster::binary_beside()?, shape, |dir| {
-        disk = Some(Disk::mount(dir, &dir.join(NODE).join("agent/volumes"))?);
+        disk = Some(Disk::mount(dir, disk_size, &dir.join(NODE).join("agent/volumes"))?);
         (1..=shape.nodes).try_for_each(|number| shorten_pressure(&dir.join(format!("node-{number}"))))
     })?;
-    let faults: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.name().contains(only)).collect();
-    let outcome = under_faults(&cluster, &mut engine, runs, &faults);
+    let outcome = scenario(&cluster, &mut engine);
     if !matches!(outcome, Ok(true)) {
         for question in [&["describe", "pods,pvc"][..], &["logs", POD, "--tail=20"]] {
             eprintln!("{}", cluster.kubectl(question).unwrap_or_else(|error| error.to_string()));
@@ -187,11 +196,11 @@ struct Disk {
 }
 
 impl Disk {
-    fn mount(dir: &Path, mount_point: &Path) -> Result<Self, Error> {
+    fn mount(dir: &Path, size: &str, mount_point: &Path) -> Result<Self, Error> {
         let file = dir.join("disk");
         std::fs::create_dir_all(mount_point).map_err(Error::system("make a mount point"))?;
         for command in [
-            Command::new("truncate").args(["-s", DISK]).arg(&file),
+            Command::new("truncate").args(["-s", size]).arg(&file),
             Command::new("mkfs.xfs").arg("-q").arg(&file),
             Command::new("mount").args(["-o", "loop"]).arg(&file).arg(mount_point),
         ] {

@@ -3,6 +3,7 @@
 
 mod api;
 mod autoscaling;
+mod backups;
 mod decision;
 mod eviction;
 mod failover;
@@ -90,6 +91,8 @@ enum What {
     Policies(policies::Arguments),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
     Volumes(volumes::Volumes),
+    /// Backups and restores beside restic, on one S3 server
+    Backups(backups::Backups),
     /// The time from a tripled load until an autoscaler has more pods running; needs Docker
     Autoscaling(autoscaling::Autoscaling),
 }
@@ -139,6 +142,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Network(network)) => network::measure(network),
         Some(What::Policies(arguments)) => policies::measure(arguments),
         Some(What::Volumes(volumes)) => volumes::measure(volumes),
+        Some(What::Backups(backups)) => backups::measure(backups),
         Some(What::Autoscaling(autoscaling)) => autoscaling::measure(autoscaling),
         None => run(&cli.options, async |to| {
             Box::pin(requests::measure(&cli.options, &cli.requests, to)).await?;

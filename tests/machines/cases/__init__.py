@@ -15,6 +15,7 @@ GROUPS = [
     "findings",
     "api_address",
     "removal",
+    "disaster",
     # On fresh machines only.
     "upgrade",
     "ports",
@@ -22,6 +23,7 @@ GROUPS = [
     "engine",
     # On lab.pair(), with the guest.
     "guest",
+    "snapshots",
     "pressure",
     "usage",
     "containers",

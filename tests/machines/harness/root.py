@@ -16,8 +16,8 @@ SUITE = "trixie"
 # Machines cannot download anything, so whatever a case needs is listed here.
 PACKAGES = (
     # A server as people have it.
-    "apparmor ca-certificates curl dbus e2fsprogs iproute2 iputils-ping kmod needrestart nftables openssh-server procps "
-    "sudo systemd systemd-sysv udev xfsprogs docker-cli docker.io kubectl "
+    "apparmor ca-certificates curl dbus dmsetup e2fsprogs iproute2 iputils-ping kmod needrestart nftables "
+    "openssh-server procps sudo systemd systemd-sysv udev xfsprogs docker-cli docker.io kubectl "
     # What cases set up.
     "busybox-static docker-registry nfs-kernel-server socat ufw wireguard-go wireguard-tools "
     # The guest's kernel, and the emulator, which runs from this tree so that the host needs none.

@@ -1,0 +1,153 @@
+//! The time and memory of backups and restores, beside `restic` on the same files and the same server.
+//!
+//! It runs the job process of agents with the store's credentials. On a node, each pack also takes a request to a master.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use backup_model::credentials::Credentials;
+use backup_model::job::{Access, COMMAND, Data, Job, Message, Operation, Output};
+use backup_model::{BackupKey, Destination, Location, Subject};
+use clap::Args;
+use harness::figures::{Samples, table};
+use harness::fixture::run;
+use harness::s3::{S3Server, STORE};
+use harness::{Cluster, Error};
+use rand::rngs::SmallRng;
+use rand::{RngCore, SeedableRng};
+
+const LARGE_FILE: usize = 256 << 20;
+const SMALL_FILE: usize = 4 << 10;
+
+/// The flags.
+#[derive(Debug, Args)]
+pub struct Backups {
+    /// GiB in files of 256 MiB; 0 skips them
+    #[arg(long, default_value_t = 2)]
+    gib: usize,
+    /// Number of files of 4 KiB; 0 skips them
+    #[arg(long, default_value_t = 100_000)]
+    files: usize,
+    /// Rounds, in which the two programs alternate
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Measure only Barque
+    #[arg(long)]
+    alone: bool,
+}
+
+#[derive(Default)]
+struct Cost {
+    times: Samples,
+    peak_kib: u64,
+}
+
+impl Cost {
+    /// Runs a command with the file `input`, and returns its output. The time includes syncing what it wrote.
+    fn add(&mut self, command: &Command, dir: &Path, input: &str) -> Result<String, Error> {
+        let (mut timed, peak, job) = (Command::new("time"), dir.join("peak"), dir.join("input"));
+        timed.args(["-f", "%M", "-o"]).arg(&peak).arg(command.get_program()).args(command.get_args());
+        timed.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        timed.stdin(fs::write(&job, input).and_then(|()| File::open(&job)).map_err(Error::system("write the job"))?);
+        nix::unistd::sync();
+        let (started, output) = (Instant::now(), run(&mut timed)?);
+        nix::unistd::sync();
+        self.times.add(started.elapsed());
+        let peak = fs::read_to_string(peak).ok().and_then(|text| text.trim().parse().ok());
+        self.peak_kib = self.peak_kib.max(peak.ok_or_else(|| Error::Answer("`time` reported no memory".into()))?);
+        Ok(output)
+    }
+
+    fn text(&self) -> String {
+        format!(
+            "{:.1?}, {} MB",
+            Duration::from_secs_f64(self.times.quantile(0.5) / 1e3),
+            self.peak_kib * 1024 / 1_000_000
+        )
+    }
+}
+
+/// Prints the table.
+pub fn measure(options: &Backups) -> Result<(), Error> {
+    let mut rows = Vec::new();
+    for (name, count, size) in [
+        (format!("{} GiB", options.gib), (options.gib << 30) / LARGE_FILE, LARGE_FILE),
+        (format!("{} small files", options.files), options.files, SMALL_FILE),
+    ] {
+        if count > 0 {
+            rows.extend(compare(options, &name, count, size)?);
+        }
+    }
+    println!("{}", table(&["median time, peak memory", "Barque", "restic", "ratio"], &rows));
+    Ok(())
+}
+
+fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<Vec<Vec<String>>, Error> {
+    let (server, mut random) = (S3Server::start()?, SmallRng::seed_from_u64(1));
+    let (dir, source) = (server.file(""), server.file("source"));
+    // Half of each block is random, so the files compress to about half.
+    let mut write = |number: usize, offset: usize, length: usize| {
+        let (folder, mut bytes) = (source.join((number / 100).to_string()), vec![b'x'; length]);
+        bytes.chunks_mut(1024).step_by(2).for_each(|half| random.fill_bytes(half));
+        fs::create_dir_all(&folder)?;
+        File::options()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(folder.join(number.to_string()))?
+            .write_all_at(&bytes, offset as u64)
+    };
+    (0..count).try_for_each(|number| write(number, 0, size)).map_err(Error::system("write the files"))?;
+    let back_up =
+        |parent| Operation::Backup { source: Data::Directory(source.clone()), parent, time: base::clock::now() };
+    let ([mut backup, mut restore], mut first) = (<[[Cost; 2]; 2]>::default(), Output::default());
+    for round in 1..=options.rounds {
+        eprintln!("{name}: round {round}");
+        // Nothing is deleted between rounds: ext4 is slow to reuse inodes that were just freed.
+        let [own, other] = ["barque", "restic"].map(|program| dir.join(format!("{program}-{round}")));
+        fs::create_dir(&own).map_err(Error::system("create a directory"))?;
+        first = job(&server, round, back_up(None), &mut backup[0])?;
+        let (snapshot, target) = (first.snapshot.clone(), Some(Data::Directory(own.clone())));
+        job(&server, round, Operation::Restore { snapshot, target }, &mut restore[0])?;
+        run(Command::new("diff").arg("-rq").args([&source, &own]))?;
+        if !options.alone {
+            let restic = || server.restic(&format!("restic-{round}"), "word");
+            run(restic().arg("init"))?;
+            backup[1].add(restic().arg("backup").arg(&source), &dir, "")?;
+            restore[1].add(restic().args(["restore", "latest", "--target"]).arg(other), &dir, "")?;
+        }
+    }
+    let changed = match size {
+        LARGE_FILE => (0..count).try_for_each(|number| write(number, size / 3, size / 100)),
+        _ => (0..count).step_by(100).try_for_each(|number| write(number, 0, size)),
+    };
+    changed.map_err(Error::system("change the files"))?;
+    let second = job(&server, options.rounds, back_up(Some(first.snapshot)), &mut Cost::default())?;
+    let row = |what: &str, [own, other]: &[Cost; 2]| {
+        let ratio = own.times.quantile(0.5) / other.times.quantile(0.5);
+        let beside = if options.alone { Default::default() } else { [other.text(), format!("{ratio:.2}")] };
+        [[format!("{name}: {what}"), own.text()], beside].concat()
+    };
+    let part = format!("{:.1} % of the first", 100.0 * second.uploaded as f64 / first.uploaded as f64);
+    let upload = vec![format!("{name}: upload after 1 % changed"), part, String::new(), String::new()];
+    Ok(vec![row("first backup", &backup), row("restore", &restore), upload])
+}
+
+fn job(server: &S3Server, generation: u32, operation: Operation, cost: &mut Cost) -> Result<Output, Error> {
+    let location = Location::parse(STORE, Some(&server.url()), None).map_err(Error::Answer)?;
+    let credentials = fs::read_to_string(server.file("first.env")).ok().and_then(|text| Credentials::parse(&text).ok());
+    let access = Access::Direct(Destination { location, credentials, ca: None });
+    let job = Job { access, repository: BackupKey::new([0; 32]).repository(&Subject::STATE, generation), operation };
+    let output = cost.add(
+        Command::new(Cluster::binary_beside()?).arg(COMMAND),
+        &server.file(""),
+        &serde_json::json!(job).to_string(),
+    )?;
+    match serde_json::from_str(output.lines().last().unwrap_or_default()) {
+        Ok(Message::Finished(Ok(output))) => Ok(output),
+        _ => Err(Error::Answer(output)),
+    }
+}

@@ -1,0 +1,37 @@
+"""An S3 server outside the machines, at the gateway's address."""
+
+import contextlib
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from . import root
+from .network import Network
+from .process import spawn, until
+
+PORTS = range(19000, 19008)
+CREDENTIALS = "AWS_ACCESS_KEY_ID=first\nAWS_SECRET_ACCESS_KEY=first-s3-secret\n"
+
+
+@contextlib.contextmanager
+def server(network: Network) -> Iterator[str]:
+    """Yields the URL of a server that has the bucket `backups`."""
+    url = f"http://{network.gateway}:{PORTS[0]}"
+    network.ip("link", "set", "lo", "up")
+    with tempfile.TemporaryDirectory(prefix="barque-s3-") as directory:
+        script = root.CHECKOUT / "tests/tools/s3_server.sh"
+        process = spawn(
+            [*network.enter(), script, directory, network.gateway, *map(str, PORTS)], Path(directory, "log")
+        )
+        try:
+            signed = (
+                "--aws-sigv4 aws:amz:us-east-1:s3 -u first:first-s3-secret -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
+            )
+            until("the S3 server", lambda: network.client(f"curl -fsS -m 20 {signed} -X PUT -d x {url}/backups/ready"))
+            yield url
+        finally:
+            process.kill()
+            process.wait()
+            for port in PORTS:
+                for socket in Path("/tmp").glob(f"seaweedfs-*-grpc-{port}.sock"):
+                    socket.unlink()
