@@ -32,6 +32,14 @@ impl Context {
         self.local.scratch()
     }
 
+    /// Removes the scratch directory of a run, and what a backup has changed on the volume `backed_up`.
+    pub async fn end_run(&self, scratch: Scratch, backed_up: Option<&str>) {
+        scratch.remove().await;
+        if let Some(name) = backed_up {
+            self.local.end_backup(name).await;
+        }
+    }
+
     /// Removes the snapshots and the incomplete volumes that an earlier agent has left.
     pub async fn recover_from_backups(&self) {
         if let Err(error) = self.local.recover_from_backups().await {

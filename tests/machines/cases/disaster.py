@@ -55,7 +55,7 @@ def deploy(cluster: Cluster) -> None:
 
 
 def test_recovery_file_brings_back_database_and_ingress_on_new_machines(lab: Lab) -> None:
-    network = lab.site.network
+    cluster, network = lab.cluster(), lab.site.network
 
     def await_page(machine: Machine) -> None:
         curl = f"curl -fsS -m 5 -H Host:shop.example http://{machine.address}/cgi-bin/rows"
@@ -63,7 +63,6 @@ def test_recovery_file_brings_back_database_and_ingress_on_new_machines(lab: Lab
         assert page == "10000|50005000", page
 
     with s3.server(network) as url:
-        cluster = lab.cluster()
         old = with_images(cluster.masters)
         deploy(cluster)
         old[0].write("/root/s3.env", s3.CREDENTIALS)

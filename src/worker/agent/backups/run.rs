@@ -37,6 +37,11 @@ pub(super) async fn perform(context: &Context, name: String, permits: &Semaphore
     if let Err(error) = hooks::run_pending(context, &name).await {
         tracing::warn!(run = name, error, "failed to run a post-backup hook");
     }
+    let cleanup = async {
+        if let Some((scratch, assignment)) = scratch.zip(assignment.as_ref()) {
+            context.volumes.end_run(scratch, (assignment.task == Task::Backup).then_some(&assignment.volume)).await;
+        }
+    };
     if let Some(result) = result {
         assignment.iter().for_each(|assignment| record_event(context, assignment, &result));
         let report = Report::Finished(result);
@@ -47,17 +52,11 @@ pub(super) async fn perform(context: &Context, name: String, permits: &Semaphore
             }
         };
         // A snapshot must not wait for a master.
-        futures::future::join(reporting, remove(scratch)).await;
+        futures::future::join(reporting, cleanup).await;
     } else {
-        remove(scratch).await;
+        cleanup.await;
     }
     name
-}
-
-async fn remove(scratch: Option<volumes::Scratch>) {
-    if let Some(scratch) = scratch {
-        scratch.remove().await;
-    }
 }
 
 async fn fetch(context: &Context, path: &str) -> Result<Assignment, String> {

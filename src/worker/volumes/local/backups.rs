@@ -47,11 +47,28 @@ impl LocalVolumes {
         if fs::read_dir(self.place.path().join(scratch::FOLDER)).into_iter().flatten().next().is_none() {
             return Ok(());
         }
-        for origin in image::attached(self.place.path()).iter().filter_map(|(device, _)| Mapped::origin(device)) {
+        let attached = image::attached(self.place.path());
+        for origin in attached.iter().filter_map(|(device, _)| Mapped::origin(device)) {
             origin.resume().await?;
         }
         let folder = self.place.path().to_owned();
-        blocking(move || scratch::remove_all(&folder)).await
+        blocking(move || scratch::remove_all(&folder)).await?;
+        for (_, name) in &attached {
+            self.end_backup(name).await;
+        }
+        Ok(())
+    }
+
+    /// Lets a volume accept discards again, after its snapshot was removed.
+    pub async fn end_backup(&self, name: &str) {
+        let lock = self.lock(name);
+        let _guard = lock.lock().await;
+        if let Some(device) = image::device_of(self.place.path(), name)
+            && let Some(origin) = Mapped::origin(&device)
+            && let Err(reason) = origin.pass_through(&device).await
+        {
+            tracing::debug!(name, reason, "the volume has no discards until its next backup has ended");
+        }
     }
 
     /// Takes a snapshot. The inner error says why this machine cannot, and what would change that.

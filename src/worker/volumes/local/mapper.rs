@@ -1,7 +1,7 @@
 //! Snapshots of mounted volumes by device-mapper, for disks whose file system has no reflinks.
 //!
-//! A volume is mounted through a `snapshot-origin` device on its loop device. That passes all I/O through while there is
-//! no snapshot. Like the loop device, it removes itself when its last user has gone.
+//! A volume is mounted through an origin device on its loop device, which removes itself when its last user has gone. Its
+//! target is `snapshot-origin` only during a backup, because that has no discards, and otherwise `linear`.
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +39,7 @@ impl Mapped {
     /// Creates the origin device of a loop device that is not mounted.
     pub async fn create_origin(device: &str) -> Result<(), String> {
         let name = name("origin", device);
-        dmsetup(&["create", &name, "--table", &origin_table(device)?]).await?;
+        dmsetup(&["create", &name, "--table", &linear_table(device)?]).await?;
         // A container may have the control device, but none of those that it creates.
         if Self::origin(device).is_none_or(|created| fs::File::open(created.path).is_err()) {
             dmsetup(&["remove", "--retry", &name]).await?;
@@ -53,21 +53,28 @@ impl Mapped {
         if sectors(&self.path)? == sectors(device)? {
             return Ok(());
         }
-        if fs::read_dir(sysfs(device, "holders")).is_ok_and(|holders| holders.count() > 1) {
+        self.pass_through(device).await
+    }
+
+    /// Makes an origin linear, unless it has a snapshot. The caller holds the volume's lock.
+    pub async fn pass_through(&self, device: &str) -> Result<(), String> {
+        if !fs::read_dir(sysfs(device, "holders")).is_ok_and(|holders| holders.count() == 1) {
             return Err("a backup is reading a snapshot of the volume".to_owned());
         }
-        dmsetup(&["reload", &self.name, "--table", &origin_table(device)?]).await?;
+        dmsetup(&["reload", &self.name, "--table", &linear_table(device)?]).await?;
         self.resume().await
     }
 
     /// Takes a snapshot of this origin. `store` is the loop device for the chunks that are overwritten afterwards.
     pub async fn take_snapshot(&self, device: &str, store: &str) -> Result<Self, String> {
         let (origin, snapshot) = (self.name.clone(), name("snapshot", store));
-        let table = format!("0 {} snapshot {device} {store} N {CHUNK_SECTORS}", sectors(&self.path)?);
+        let length = sectors(&self.path)?;
+        let table = format!("0 {length} snapshot {device} {store} N {CHUNK_SECTORS}");
         // An agent that died between the next two steps has left an empty device.
         let _ = dmsetup(&["remove", &snapshot]).await;
         dmsetup(&["create", &snapshot, "--notable"]).await?;
         dmsetup(&["load", &snapshot, "--table", &table]).await?;
+        dmsetup(&["load", &origin, "--table", &format!("0 {length} snapshot-origin {device}")]).await?;
         // One process that outlives the agent, so that writes always resume. The file system is not frozen: the snapshot
         // is crash-consistent, and a hook may have frozen it already.
         let script = r#"trap '' TERM PIPE; exec 2>&1; dm() { dmsetup --noudevsync --nolockfs "$@"; }
@@ -116,8 +123,8 @@ fn sectors(device: &str) -> Result<String, String> {
     Ok(size.map_err(|error| format!("failed to read the size of {device}: {error}"))?.trim().to_owned())
 }
 
-fn origin_table(device: &str) -> Result<String, String> {
-    Ok(format!("0 {} snapshot-origin {device}", sectors(device)?))
+fn linear_table(device: &str) -> Result<String, String> {
+    Ok(format!("0 {} linear {device} 0", sectors(device)?))
 }
 
 async fn dmsetup(arguments: &[&str]) -> Result<String, String> {
