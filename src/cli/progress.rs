@@ -27,6 +27,7 @@ impl Progress {
     pub fn begin(&mut self, what: &str) {
         self.done();
         self.phase = Some((what.to_owned(), Instant::now()));
+        self.logged = (String::new(), Instant::now());
         self.show(what, "");
     }
 

@@ -14,6 +14,7 @@ use super::{NODE, PATIENCE, ROWS, compare, install, node, query, with_cluster};
 use crate::scenario::check;
 
 const CLAIM: &str = "pvc/data-db-0";
+const RESTORE: &str = "restore --again";
 /// Commands, and the requests to the store at which they are struck.
 const PHASES: [(&str, &str, &[&str]); 7] = [
     ("backup now", "packs", &["put ", "claims/", "/data/"]),
@@ -22,7 +23,7 @@ const PHASES: [(&str, &str, &[&str]); 7] = [
     ("backup now", "state", &["put ", "state/", "/index/"]),
     ("backup drill", "packs", &["get ", "claims/", "/data/", "range:"]),
     ("backup prune", "index", &["delete ", "claims/", "/index/"]),
-    ("restore", "packs", &["get ", "claims/", "/data/", "range:"]),
+    (RESTORE, "packs", &["get ", "claims/", "/data/", "range:"]),
 ];
 const VICTIMS: [Victim; 3] = [Victim::Agent, Victim::Leader, Victim::Server];
 /// The phases and victims of a quick run.
@@ -88,7 +89,7 @@ impl Scenario<'_> {
         let (struck, _, words) = PHASES[phase];
         self.writer.wait(self.cluster, ROWS, PATIENCE)?;
         let requested = Instant::now();
-        for command in ["backup now", "backup drill", "backup prune", "restore"] {
+        for command in ["backup now", "backup drill", "backup prune", RESTORE] {
             if command == struck {
                 self.strike(command, words, victim)?;
             } else {
@@ -108,7 +109,7 @@ impl Scenario<'_> {
         self.server.proxy.set(Behavior::Hold(words));
         let process = RefCell::new(self.cluster.administer_in_background(&format!("{command} {CLAIM}"))?);
         self.server.proxy.await_request()?;
-        if command == "restore" && query(self.cluster, "SELECT 1").is_ok() {
+        if command == RESTORE && query(self.cluster, "SELECT 1").is_ok() {
             return Err(Error::broken("restore", "the database runs while its volume is incomplete"));
         }
         let kill = |pid| self.cluster.signal(pid, Signal::SIGKILL).and_then(|()| self.cluster.ended(pid));
@@ -130,7 +131,7 @@ impl Scenario<'_> {
     fn finds_planted_fault(&self) -> Result<bool, Error> {
         self.writer.wait(self.cluster, ROWS, PATIENCE)?;
         let requested = Instant::now();
-        self.complete("restore --again")?;
+        self.complete(RESTORE)?;
         self.writer.forget_since(requested);
         let (_, wrong) = compare(self.cluster, &self.writer)?;
         wrong.iter().take(1).for_each(|first| println!("The planted fault was found: {first}."));

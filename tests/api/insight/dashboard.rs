@@ -82,6 +82,7 @@ fn the_dashboard_shows_and_changes_the_cluster_with_its_users_rights() {
     assert_eq!(browser.errors(), [] as [serde_json::Value; 0]);
     undelete_refuses_to_lose_data(&site, &browser);
     strangers_are_refused(&browser, &dashboard);
+    backups_show_their_drills(&site, &browser, folder.path());
     a_restricted_user_sees_one_namespace(&site, &browser);
     masters_die(&site, &browser, &dashboard);
 }
@@ -315,6 +316,18 @@ fn undelete_refuses_to_lose_data(site: &Site, browser: &Browser) {
     browser.wait_for("It would come back without its data");
     assert_eq!(browser.run("return document.getElementById('confirm').disabled"), true);
     browser.click("dialog", "Cancel");
+}
+
+fn backups_show_their_drills(site: &Site, browser: &Browser, folder: &Path) {
+    browser.click("aside", "Backups");
+    browser.wait_for("Volumes are not backed up");
+    std::fs::create_dir(folder.join("store")).expect("a folder");
+    let enable = format!("backup enable {0}/store --recovery-file {0}/recovery.json", folder.display());
+    site.cluster.administer(&enable).expect("a store");
+    browser.wait_for("successor");
+    browser.wait_for_texts("td[data-label='Last drill' i]", |cells| cells.iter().any(|cell| cell.ends_with("ago")));
+    review(browser, "backups");
+    site.cluster.administer("backup disable").expect("no store");
 }
 
 fn actions(site: &Site, browser: &Browser, dashboard: &Dashboard) {

@@ -28,6 +28,10 @@ fn node_reads_and_adds_to_only_the_repository_of_its_run() {
     };
     let pack = shop.server.paths(&[CLAIM, "/data/"]).unwrap()[0].replacen("prod/", "", 1);
     let root = pack.split("/data/").next().unwrap();
+    shop.kubectl("scale statefulset/db --replicas=2");
+    shop.await_pod("shop", "db-1");
+    shop.ok("backup now pvc/data-db-1 -n shop");
+    let foreign = shop.server.paths(&["data-db-1", "/data/"]).unwrap()[0].replacen("prod/", "", 1);
     shop.write("second");
     shop.server.proxy.set(Behavior::Hold(&["put ", "claims/", "/index/"]));
     let mut backup = shop.cluster.administer_in_background("backup now pvc/data-db-0 -n shop").unwrap();
@@ -38,6 +42,9 @@ fn node_reads_and_adds_to_only_the_repository_of_its_run() {
     for (node, method, path, code) in [
         (own.as_str(), "GET", format!("{files}&path={pack}"), 200),
         (&own, "DELETE", format!("{files}&path={pack}"), 403),
+        (&own, "GET", format!("{files}&path={foreign}"), 403),
+        (&own, "PUT", format!("{files}&path={foreign}"), 403),
+        (&own, "POST", format!("{files}&path={foreign}&method=GET"), 403),
         (&own, "GET", format!("{files}&path=state/1/config"), 403),
         (&own, "GET", format!("{files}&prefix=claims/"), 403),
         (&own, "GET", format!("{files}&path={root}/../../../../../state/1/config"), 403),

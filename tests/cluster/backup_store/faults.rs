@@ -1,4 +1,6 @@
-//! Stores that are full, away, damaged, or without conditional writes.
+//! Stores that are full, slow, away, damaged, or without conditional writes.
+
+use std::time::Duration;
 
 use harness::s3::{self, Behavior};
 use testkit::require;
@@ -21,8 +23,10 @@ fn failed_backup_is_reported_and_does_not_replace_the_last_good_one() {
         assert_eq!(shop.subject(CLAIM)["lastBackup"], good);
         assert_eq!(shop.finding("store-backup-failed").as_deref(), Some("warning"));
     }
-    shop.server.proxy.set(Behavior::Pass);
+    shop.server.proxy.set(Behavior::Delay(&["put ", "claims/"], Duration::from_secs(2)));
     shop.back_up();
+    shop.server.proxy.await_request().unwrap();
+    shop.server.proxy.set(Behavior::Pass);
     shop.ok("backup prune");
     shop.ok("backup drill pvc/data-db-0 -n shop");
     assert_eq!(shop.finding("store-backup-failed"), None);
@@ -32,20 +36,26 @@ fn failed_backup_is_reported_and_does_not_replace_the_last_good_one() {
 fn damage_is_found_and_the_next_backup_does_not_depend_on_it() {
     require!(s3::is_installed(), "{NEEDS}");
     let shop = Shop::protected(1, 1);
-    for (generation, method, command) in [("/1/data/", "PUT", "drill"), ("/2/data/", "DELETE", "now")] {
+    for (generation, method, command) in
+        [("/1/data/", "PUT", "backup drill"), ("/2/data/", "DELETE", "backup now"), ("/3/data/", "PUT", "restore")]
+    {
         for pack in shop.server.paths(&[CLAIM, generation]).unwrap() {
             shop.server.request(method, &pack, &["-d", &"x".repeat(2_000)]).unwrap();
         }
-        shop.refused(&format!("backup {command} pvc/data-db-0 -n shop"), "the repository is damaged");
+        shop.refused(&format!("{command} pvc/data-db-0 -n shop"), "the repository is damaged");
+        if command == "restore" {
+            shop.ok("restore pvc/data-db-0 -n shop --cancel");
+            shop.await_pod("shop", "db-0");
+        }
         assert_eq!(shop.finding("store-damaged").as_deref(), Some("info"));
         shop.back_up();
         shop.ok("backup drill pvc/data-db-0 -n shop");
     }
-    assert_eq!(shop.ok("backup list pvc/data-db-0 -n shop").matches("may be damaged").count(), 2);
+    assert_eq!(shop.ok("backup list pvc/data-db-0 -n shop").matches("may be damaged").count(), 3);
     let keep = "--keep-last 1 --keep-hourly 0 --keep-daily 0 --keep-weekly 0 --keep-monthly 0 --keep-deleted-days 0";
     shop.ok(&format!("{} {keep}", shop.server.enable()));
     shop.ok("backup prune");
-    assert_eq!(shop.server.paths(&[CLAIM]).unwrap(), shop.server.paths(&[CLAIM, "/3/"]).unwrap());
+    assert_eq!(shop.server.paths(&[CLAIM]).unwrap(), shop.server.paths(&[CLAIM, "/4/"]).unwrap());
     shop.ok("backup drill pvc/data-db-0 -n shop");
     shop.kubectl("delete statefulset/db pvc/data-db-0");
     shop.ok("backup prune");

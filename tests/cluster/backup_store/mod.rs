@@ -2,6 +2,7 @@
 
 mod access;
 mod faults;
+mod https;
 mod restores;
 mod setup;
 mod site;

@@ -37,6 +37,9 @@ fn claim_is_restored_in_place_beside_itself_and_after_its_deletion() {
     shop.refused("restore pvc/data-db-0 -n shop --as old", "choose another name");
     until("a backup of the copy", || shop.subject("old")["lastBackup"].is_object());
     shop.refused("restore pvc/data-db-0 -n shop --size 900Ti", "no node has");
+    shop.kubectl("cordon node-1");
+    shop.refused("restore pvc/data-db-0 -n shop", "no node has");
+    shop.kubectl("uncordon node-1");
 
     assert!(shop.ok("restore pvc/data-db-0 -n shop").contains("is restored"));
     shop.await_pod("shop", "db-0");
@@ -48,6 +51,7 @@ fn claim_is_restored_in_place_beside_itself_and_after_its_deletion() {
     // A plain directory can hold more than its claim requests.
     fs::write(shop.volume("shop", CLAIM).join("large"), vec![1; 17 << 20]).unwrap();
     shop.back_up();
+    shop.refused("restore pvc/data-db-0 -n shop", "pass --again");
     shop.kubectl("delete statefulset/db pvc/data-db-0");
     shop.refused("restore pvc/data-db-0 -n shop", "too small for the 17.0 MiB of its backup: pass --size 53Mi");
     shop.ok("restore pvc/data-db-0 -n shop --size 53Mi");
@@ -90,7 +94,7 @@ fn namespace_is_restored_beside_the_original_and_after_its_deletion() {
     ] {
         shop.kubectl(&format!("create {object}"));
     }
-    shop.back_up();
+    let first = shop.back_up();
     shop.write("unsaved");
     let facts = |namespace: &str| {
         shop.await_pod(namespace, "db-0");
@@ -113,6 +117,16 @@ fn namespace_is_restored_beside_the_original_and_after_its_deletion() {
     shop.kubectl("rollout status deployment/web --timeout=60s");
 
     shop.refused("restore namespace/shop-test --as third", "--without-data");
+
+    // A claim that waits for its pod keeps the backup that was chosen for it.
+    shop.write("corrupted");
+    shop.back_up();
+    shop.kubectl("scale statefulset/db --replicas=0");
+    shop.ok(&format!("restore pvc/data-db-0 -n shop --at {first} --again"));
+    shop.ok("restore namespace/shop");
+    shop.kubectl("scale statefulset/db --replicas=1");
+    shop.await_pod("shop", "db-0");
+    assert_eq!(shop.read("shop", CLAIM), "first");
 }
 
 #[test]
@@ -127,10 +141,17 @@ fn why_prints_the_command_that_restores_the_claims_of_a_lost_node() {
     shop.cluster.signal(node.pid, nix::sys::signal::Signal::SIGKILL).unwrap();
     let advice = until("the advice", || Some(shop.why("statefulset/db")).filter(|text| text.contains(&command)));
     assert!(advice.contains("Claim shop/data-db-0 would get the backup of") && advice.contains("s ago"), "{advice}");
-    shop.ok(&command);
+    shop.server.proxy.set(Behavior::Hold(&["get ", "claims/", "/data/"]));
+    let mut restore = shop.cluster.administer_in_background(&command).unwrap();
+    shop.server.proxy.await_request().unwrap();
+    assert!(shop.ok(&format!("{command} --dry-run")).contains(CLAIM));
+    // The node comes back with newer data, which is retained.
+    shop.cluster.up().unwrap();
+    shop.kubectl(&format!("wait node/{name} --for=condition=Ready"));
+    shop.server.proxy.set(Behavior::Pass);
+    assert!(until("the restore", || restore.ended().unwrap()).success(), "{}", restore.log());
     shop.await_pod("shop", "db-0");
     assert_eq!(shop.read("shop", CLAIM), "first");
-    assert!(shop.ok(&command).contains("Nothing was changed"));
     let former = format!("get pv -l volumes.barque/node={name} -o jsonpath={{..spec.persistentVolumeReclaimPolicy}}");
     assert_eq!(shop.kubectl(&former), "Retain");
 }

@@ -50,8 +50,8 @@ fn one_command_backs_up_and_drills_everything_and_restic_reads_it() {
     run(Command::new("bash").args(["-ec", &script]).current_dir(shop.server.file(""))).unwrap();
     assert_eq!(fs::read_to_string(shop.server.file("restored/data/rows")).unwrap(), "first");
 
-    let exposed = run(Command::new("grep").args(["-rlF", "first-s3-secret"]).arg(shop.cluster.dir()));
-    assert!(exposed.is_err(), "the credentials are in {exposed:?}");
+    let exposed = Command::new("grep").args(["-rlF", "first-s3-secret"]).arg(shop.cluster.dir()).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&exposed.stdout), "", "files with the credentials");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A proxy that refuses or holds chosen requests. It relies on one request for each connection, as Barque sends them.
+//! A proxy that refuses, holds or delays chosen requests. It relies on one request for each connection, as Barque sends them.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -17,6 +17,8 @@ pub enum Behavior {
     Refuse(&'static [&'static str], u16),
     /// They wait until the behavior changes, and then their connection is closed.
     Hold(&'static [&'static str]),
+    /// They pass after this time.
+    Delay(&'static [&'static str], Duration),
 }
 
 #[derive(Default)]
@@ -90,8 +92,14 @@ impl Shared {
                 drop(self.changed.wait_while(state, |state| state.0 == held));
                 Ok(())
             }
-            _ => {
+            other => {
                 drop(state);
+                if let Behavior::Delay(words, delay) = other
+                    && words.iter().all(|word| lower.contains(word))
+                {
+                    self.lock().1 = true;
+                    drop(self.changed.wait_timeout_while(self.lock(), delay, |state| state.0 == other));
+                }
                 let server = TcpStream::connect(("127.0.0.1", server))?;
                 server.set_nodelay(true).and(client.set_nodelay(true))?;
                 std::thread::scope(|scope| {

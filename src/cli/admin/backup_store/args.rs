@@ -149,7 +149,7 @@ pub struct RestoreArgs {
     /// Create the claims of a namespace that have no backup with empty volumes
     #[arg(long)]
     pub without_data: bool,
-    /// Restore a claim again from the backup that it was last restored from
+    /// Restore a claim that was restored within a week, or from the same backup
     #[arg(long)]
     pub again: bool,
     /// Cancel the restore of a claim, and give it its former volume back

@@ -8,7 +8,7 @@ use backup_model::schedule::Timetable;
 use backup_model::{Record, Subject, Task, text};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use objects::quantity::Quantity;
-use objects::{Key, Status};
+use objects::{Key, Status, conditions};
 use placement::claims;
 use registry::backups;
 use serde_json::{Value, json};
@@ -121,7 +121,14 @@ fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>
             // The run of another restore must not complete this one.
             (target.run, target.restored) = (None, None);
             target.failures.clear();
-            Restore { size, ..backups::new_restore(&opened.state, &claim, previous, &source.subject, backup) }
+            let mut restore = backups::new_restore(&opened.state, &claim, previous, &source.subject, backup);
+            // A lost node has newer data than the backup. Its volume is retained, even if the node comes back.
+            if let Some(former) = &mut restore.former {
+                former
+                    .node
+                    .take_if(|node| !opened.state.get(&Key::new("nodes", "", node)).is_some_and(|it| is_ready(it)));
+            }
+            Restore { size, ..restore }
         }
     };
     target.restore = Some(restore);
@@ -136,8 +143,9 @@ fn check_capacity(state: &State, claim: &PersistentVolumeClaim, size: Option<i64
     let present =
         claims::bound_volume(claim).and_then(|name| state.get(&Key::new(VOLUMES, "", name))).map_or(0, reserved);
     let available = |node: &Arc<Stored>| {
-        let capacity: Quantity =
-            node.typed::<Node>().ok()?.status.as_ref()?.allocatable.as_ref()?.get(claims::ROOM)?.0.parse().ok()?;
+        let typed = node.typed::<Node>().ok().filter(|_| is_ready(node))?;
+        let typed = Some(typed).filter(|it| it.spec.as_ref().is_none_or(|spec| spec.unschedulable != Some(true)))?;
+        let capacity: Quantity = typed.status.as_ref()?.allocatable.as_ref()?.get(claims::ROOM)?.0.parse().ok()?;
         let volumes = state.find(&VOLUMES.into(), "", Term::Label(claims::NODE_LABEL, &node.key.name));
         Some(volumes.map(reserved).fold(capacity.to_bytes(), i64::saturating_sub))
     };
@@ -146,11 +154,15 @@ fn check_capacity(state: &State, claim: &PersistentVolumeClaim, size: Option<i64
         return Ok(());
     }
     Err(refused(format!(
-        "no node has {} available for the new volume of claim {}, beside its present one: add a node, raise volumesSize, \
+        "no node has {} available for the new volume of claim {}, beside its present one: add or uncordon a node, raise volumesSize, \
          or scale its workload to zero and delete the claim first",
         text::size(needed.unsigned_abs()),
         claim.metadata.name.as_deref().unwrap_or_default()
     )))
+}
+
+fn is_ready(node: &Stored) -> bool {
+    node.to_value().is_ok_and(|node| conditions::is_true(&node["status"], "Ready"))
 }
 
 fn cancel_restore(opened: &Opened, claim: &ClaimName) -> Result<Vec<Record>, Status> {

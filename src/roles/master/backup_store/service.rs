@@ -109,7 +109,7 @@ impl Service {
         let change = |opened: &mut Opened| {
             let mut record = opened.record_of_run(executor, run)?;
             let task = record.run.as_ref().map(|run| run.task);
-            let mut state = None;
+            let mut other = None;
             match (&report, &mut record.run) {
                 (Report::Progress(progress), Some(run)) => (run.progress, run.reports) = (*progress, run.reports + 1),
                 (Report::Progress(_), None) => {}
@@ -117,11 +117,18 @@ impl Service {
                     record.finish(result.clone(), base::clock::now());
                     // A restore of the cluster finds the claims' backups in the state's.
                     if result.is_ok() && task == Some(Task::Backup) && !record.subject.is_state() {
-                        state = Some(Record { outdated: true, ..opened.record(&Subject::STATE)? });
+                        other = Some(Record { outdated: true, ..opened.record(&Subject::STATE)? });
+                    }
+                    // Later backups must not share data with one that a restore has found damaged.
+                    if task == Some(Task::Restore) && result.as_ref().is_err_and(|error| error.is_damage) {
+                        let (source, damaged) = record.repository_for(Task::Restore);
+                        other = (*source != record.subject).then(|| opened.record(source)).transpose()?;
+                        let source = other.as_mut().unwrap_or(&mut record);
+                        source.generation = source.generation.max(damaged + 1);
                     }
                 }
             }
-            Ok([record].into_iter().chain(state).collect())
+            Ok([record].into_iter().chain(other).collect())
         };
         self.update(&change).await?;
         match report {

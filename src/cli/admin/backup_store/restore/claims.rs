@@ -5,7 +5,7 @@ use backup_model::{Backup, Record, restore, text};
 use base::percent::encode;
 use explain::ObjectRef;
 use explain::undelete::Step;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::conditions;
 use objects::quantity::Quantity;
@@ -18,6 +18,8 @@ use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::{Connection, newest, refused};
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
+/// For this long after a restore, the same command is taken for a repetition.
+const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 pub async fn of_claim(connection: &Connection, source: ClaimName, args: &RestoreArgs) -> Result<Plan, Error> {
     let (records, mut plan) = (connection.records(&source).await?, Plan::default());
@@ -25,6 +27,10 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
     let target = ClaimName { name: args.copy.clone().unwrap_or(source.name), namespace: source.namespace };
     let present: Option<PersistentVolumeClaim> =
         find(&connection.client, &claims_path(&target.namespace), &target.name).await?;
+    let volume: Option<PersistentVolume> = match present.as_ref().and_then(claims::bound_volume) {
+        Some(name) => find(&connection.client, VOLUMES, name).await?,
+        None => None,
+    };
     if let Some(present) = &present {
         let own = record_of(connection, &target, present).await?;
         // An interrupted command may be repeated after the cluster has finished, and pods have written more.
@@ -35,6 +41,17 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
                 "Claim {name} was restored already from {backup}. To discard what was written since, {how}."
             ));
             return Ok(plan);
+        }
+        // By then the newest backup is usually the one that follows a restore.
+        let (now, created) =
+            (base::clock::now(), volume.as_ref().and_then(|it| it.metadata.creation_timestamp.as_ref()));
+        if let Some(created) = created.filter(|it| own.restored.is_some() && now.duration_since(it.0) < RECENT)
+            && !(args.again || args.at.is_some() || args.copy.is_some())
+        {
+            let (name, age) = (&target.name, text::ago(created.0, now));
+            return Err(refused(format!(
+                "claim {name} was restored {age}: pass --again to discard what was written since its newest backup"
+            )));
         }
         let is_unfinished = claims::restore_of(present).is_some() && own.restore.is_none_or(|it| it.former.is_none());
         if args.copy.is_some() && !is_unfinished {
@@ -50,8 +67,8 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
         None => decode(&plan.objects.steps.push_mut(creation(&target, record, args.size)).manifest)?,
     };
     restore::check_target(&claim, &record.template, backup, args.size).map_err(refused)?;
+    let is_local = volume.as_ref().is_none_or(claims::is_local);
     if let Some(volume) = claims::bound_volume(&claim).filter(|_| claims::restore_of(&claim).is_none()) {
-        let is_local = find(&connection.client, VOLUMES, volume).await?.as_ref().is_none_or(claims::is_local);
         let kept = if is_local { "is kept for at least a day, unless its space is needed" } else { "is retained" };
         plan.lines
             .push(format!("Its pods are stopped, and start again on a new local volume. The volume {volume} {kept}."));
@@ -64,7 +81,11 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
     Ok(plan)
 }
 
-async fn record_of(connection: &Connection, name: &ClaimName, claim: &PersistentVolumeClaim) -> Result<Record, Error> {
+pub async fn record_of(
+    connection: &Connection,
+    name: &ClaimName,
+    claim: &PersistentVolumeClaim,
+) -> Result<Record, Error> {
     let mut records = connection.records(name).await?.into_iter();
     Ok(records.find(|record| claim.metadata.uid.as_ref() == Some(&record.subject.uid)).unwrap_or_default())
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use backup_model::api::{ClaimName, NamespaceBackup, Request};
-use backup_model::{restore, text};
+use backup_model::{Record, restore, text};
 use explain::text::counted;
 use explain::undelete::from_backup;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use placement::claims;
 
+use super::claims::record_of;
 use super::plan::{Plan, claims_path, decode, find};
 use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
@@ -37,12 +38,19 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
             continue;
         };
         let claim = &step.object.name;
-        if find(&connection.client, &claims_path(namespace), claim)
-            .await?
-            .is_some_and(|it| claims::restore_of(&it).is_none())
-        {
+        let target = ClaimName { namespace: namespace.to_owned(), name: claim.clone() };
+        let present = find(&connection.client, &claims_path(namespace), claim).await?;
+        let running = match &present {
+            Some(present) => record_of(connection, &target, present).await?.restore,
+            None => None,
+        };
+        if present.is_some_and(|it| running.as_ref().map_or(claims::restore_of(&it).is_none(), |it| it.is_cancelled)) {
             let command = format!("barque restore pvc/{claim} -n {namespace}");
             plan.lines.push(format!("Claim {namespace}/{claim} exists and keeps its data; `{command}` replaces that."));
+            continue;
+        }
+        if let Some(restore) = running.filter(|_| args.at.is_none()) {
+            plan.add(target, (&Record::new(restore.source, ""), &restore.backup), None);
             continue;
         }
         let records = connection.records(&connection.claim(Some(name), claim)).await?;
@@ -50,7 +58,6 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
         match record.and_then(|record| Some((record, record.backup_at(args.at)?))) {
             Some((record, backup)) => {
                 restore::hold(&mut step.manifest);
-                let target = ClaimName { namespace: namespace.to_owned(), name: claim.clone() };
                 plan.add(target, (record, backup), restore::larger_size(backup, claims::requested_bytes(original)));
             }
             None if claims::bound_or_lost_volume(original).or(claims::restore_of(original)).is_none()

@@ -177,10 +177,13 @@ fn restore_claim(
     else {
         return Ok(Some(ClaimFate::Lost));
     };
+    let mut restore = backups::new_restore(state, &claim, previous, &source, backup.clone());
+    // Cancelling must not give a rehearsal the original's volume.
+    restore.former.take_if(|former| request.rehearsal && former.node.is_none());
     record.restore = Some(Restore {
         size: restore::larger_size(&backup, claims::requested_bytes(&claim)),
         awaits_nodes: Some((state.count(&"nodes".into()).min(AWAITED_NODES_MAX), base::clock::now() + NODES_WAIT)),
-        ..backups::new_restore(state, &claim, previous, &source, backup.clone())
+        ..restore
     });
     Ok(Some(ClaimFate::Restored(backup)))
 }
