@@ -26,7 +26,7 @@ def test_backup_is_of_one_instant_and_leaves_no_device(lab: Lab) -> None:
             names = guest.out("cat /sys/block/dm-*/dm/name 2>/dev/null || true").split()
             assert sorted(name.split("-")[1] for name in names) == list(roles), names
             assert ("snapshot-origin" if "snapshot" in roles else "linear") in guest.out("dmsetup table") or not roles
-            return len(guest.out("losetup --noheadings").splitlines()) == len(roles)
+            return len(guest.out("losetup --list --noheadings").splitlines()) == len(roles)
 
         until(f"the devices {roles}", poll)
 
