@@ -44,7 +44,7 @@ pub(crate) fn of(found: &fs::Metadata) -> Metadata {
 
 /// Adds the extended attributes of an open file, which include its ACLs and capabilities.
 pub(crate) fn add_xattrs(file: &File, metadata: &mut Metadata) -> io::Result<()> {
-    if matches!(rustix::fs::flistxattr(file, &mut [0_u8; 0]), Ok(0) | Err(Errno::NOTSUP)) {
+    if matches!(rustix::fs::flistxattr_query(file), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(());
     }
     let (mut names, mut value) = (vec![0_u8; XATTR_BYTES_MAX], vec![0_u8; XATTR_BYTES_MAX]);

@@ -75,12 +75,14 @@ impl Source {
             sizes.space += (found.blocks() * 512).min(length.next_multiple_of(4096)) / found.nlink().max(1);
             monitor.advance(0);
         }
+        // The same for all files, so that their times still compress.
+        let offset = SignedDuration::from_nanos(1 + base::random::below(1 << 30) as i64);
         let entries = Walk::new(root).map_while(move |found| {
             monitor.check().ok()?;
             let entry = found.and_then(|found| {
                 let described = found.describe().map_err(|error| read_failed(&found.path, &error))?;
                 Ok(described.map(|(mut node, file)| {
-                    node.meta.ctime = node.meta.ctime.map(|changed| stored_ctime(changed, time));
+                    node.meta.ctime = node.meta.ctime.map(|changed| stored_ctime(changed, time, offset));
                     let (path, left, monitor) = (found.path.clone(), node.meta.size, Arc::clone(&monitor));
                     // A file that grows faster than it is read would never end.
                     let open = file.map(|file| Reader { inner: Box::new(file.take(left)), path, left, monitor });
@@ -96,9 +98,8 @@ impl Source {
 
 /// A snapshot can have a file's new times and its old content, because the journal is written first. So a file that has
 /// just changed gets a time that no later backup finds again, and is then read again.
-fn stored_ctime(changed: Timestamp, backup: Timestamp) -> Timestamp {
-    let noise = SignedDuration::from_nanos(1 + base::random::below(1 << 30) as i64);
-    changed.checked_add(noise).ok().filter(|_| backup.duration_since(changed) < UNSETTLED).unwrap_or(changed)
+fn stored_ctime(changed: Timestamp, backup: Timestamp, offset: SignedDuration) -> Timestamp {
+    changed.checked_add(offset).ok().filter(|_| backup.duration_since(changed) < UNSETTLED).unwrap_or(changed)
 }
 
 /// Gives each empty directory a socket, which no restore creates. The library takes a tree and a chunk with the same bytes
