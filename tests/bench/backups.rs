@@ -101,11 +101,12 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<V
             .write_all_at(&bytes, offset as u64)
     };
     (0..count).try_for_each(|number| write(number, 0, size)).map_err(Error::system("write the files"))?;
+    // SeaweedFS holds its second write until 15 s after its start.
+    server.request("PUT", "warm", &["-d", "x"])?;
     let back_up =
         |parent| Operation::Backup { source: Data::Directory(source.clone()), parent, time: base::clock::now() };
     let ([mut backup, mut restore], mut first) = (<[[Cost; 2]; 2]>::default(), Output::default());
     for round in 1..=options.rounds {
-        eprintln!("{name}: round {round}");
         // Nothing is deleted between rounds: ext4 is slow to reuse inodes that were just freed.
         let [own, other] = ["barque", "restic"].map(|program| dir.join(format!("{program}-{round}")));
         fs::create_dir(&own).map_err(Error::system("create a directory"))?;
@@ -119,6 +120,7 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<V
             backup[1].add(restic().arg("backup").arg(&source), &dir, "")?;
             restore[1].add(restic().args(["restore", "latest", "--target"]).arg(other), &dir, "")?;
         }
+        eprintln!("{name}: round {round} of {} is done; the backup took {}", options.rounds, backup[0].text());
     }
     let changed = match size {
         LARGE_FILE => (0..count).try_for_each(|number| write(number, size / 3, size / 100)),

@@ -16,8 +16,6 @@ account() { # NAME
 }
 printf '{"identities": [%s, %s]}\n' "$(account first)" "$(account second)" >accounts.json
 
-# By default a bucket starts with seven volumes, and writes wait 15 s for them.
-export WEED_MASTER_VOLUME_GROWTH_COPY_1=1
 exec "$WEED" -logtostderr server -dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
   -master.port="$3" -master.port.grpc="$4" -master.volumeSizeLimitMB=4096 \
   -volume.port="$5" -volume.port.grpc="$6" -volume.max=100 -volume.minFreeSpace=100MiB \
