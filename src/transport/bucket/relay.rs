@@ -66,39 +66,47 @@ impl Relay {
         Ok(url.and_then(|url| Some((direct, url.parse().ok()?))))
     }
 
-    /// Counts the result of a direct request. After a failure a master repeats the request, and reports its own error.
-    fn count<T>(&self, result: Result<T, Error>) -> Option<T> {
-        match result {
-            Ok(_) => self.direct_failures.store(0, Ordering::Relaxed),
-            Err(_) => drop(self.direct_failures.fetch_add(1, Ordering::Relaxed)),
+    /// The result of a direct request, or else that of a master. If both fail, the cause is the store and not a firewall.
+    async fn or_relayed<T>(
+        &self,
+        direct: Option<Result<T, Error>>,
+        relayed: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        if let Some(Ok(value)) = direct {
+            self.direct_failures.store(0, Ordering::Relaxed);
+            return Ok(value);
         }
-        result.ok()
+        let value = relayed.await?;
+        self.direct_failures.fetch_add(direct.is_some().into(), Ordering::Relaxed);
+        Ok(value)
     }
 }
 
 impl Files for Relay {
     fn read<'a>(&'a self, path: &'a str, range: Option<Range<u64>>) -> Pending<'a, Bytes> {
         Box::pin(async move {
-            if let Some((direct, url)) = self.presigned(path, Method::GET).await?
-                && let Some(content) = self.count(direct.read(&url, path, range.clone()).await)
-            {
-                return Ok(content);
-            }
+            let direct = match self.presigned(path, Method::GET).await? {
+                Some((client, url)) => Some(client.read(&url, path, range.clone()).await),
+                None => None,
+            };
             let range = range.map(|range| format!("&offset={}&length={}", range.start, range.end - range.start));
-            self.call(Method::GET, format!("path={path}{}", range.unwrap_or_default()), Bytes::new()).await
+            let relayed = self.call(Method::GET, format!("path={path}{}", range.unwrap_or_default()), Bytes::new());
+            self.or_relayed(direct, Box::pin(relayed)).await
         })
     }
 
     fn create<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, bool> {
         Box::pin(async move {
-            if let Some((direct, url)) = self.presigned(path, Method::PUT).await? {
-                let response = direct.put_new(&url, content.clone()).await;
-                if self.count(response.and_then(|response| accept(response, "write", path))).is_some() {
-                    return Ok(true);
-                }
-            }
-            let _turn = self.upload.lock().await;
-            self.json(Method::PUT, format!("path={path}"), content).await
+            let direct = match self.presigned(path, Method::PUT).await? {
+                Some((client, url)) => Some(client.put_new(&url, content.clone()).await),
+                None => None,
+            };
+            let direct = direct.map(|response| accept(response?, "write", path).map(|_| true));
+            let relayed = async {
+                let _turn = self.upload.lock().await;
+                self.json(Method::PUT, format!("path={path}"), content).await
+            };
+            self.or_relayed(direct, Box::pin(relayed)).await
         })
     }
 

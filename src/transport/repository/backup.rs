@@ -24,13 +24,21 @@ pub(crate) fn run(
         session.create()?;
     }
     let mut repository = session.open()?;
-    let source = Source::open(&data, dump, time, &session.monitor)?;
+    // Deriving a key takes as long as measuring 100,000 files.
+    let source = std::thread::scope(|scope| {
+        if parent.is_none() {
+            scope.spawn(|| session.create_key().unwrap_or_else(|error| session.monitor.fail(error)));
+        }
+        Source::open(&data, dump, time, &session.monitor)
+    })?;
     session.monitor.set_total(source.sizes.length);
     // The library computes the tables of its rolling hash for each file, which takes longer than storing a small one.
     // Small files have the same chunks without it. The stored configuration stays, because no file is overwritten.
     if source.sizes.large < source.sizes.length / 10 {
         let mut config = repository.config().clone();
         config.chunker = Some(Chunker::FixedSize);
+        // It also clears zstd's tables for each chunk, 768 KiB at the default level, and searches a pack linearly.
+        (config.compression, config.datapack_size) = (Some(1), Some(4 << 20));
         repository =
             session.closed()?.init_with_config(&session.credentials(), &KeyOptions::default(), config).or_damage()?;
     }

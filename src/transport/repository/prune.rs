@@ -7,13 +7,15 @@ use std::collections::BTreeSet;
 
 use backup_model::JobError;
 use jiff::SignedDuration;
-use rustic_core::PruneOptions;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
+use rustic_core::{FileType, LimitOption, PruneOptions, ReadBackend};
 
 use crate::session::{OrDamage, Session};
 
 /// How long a snapshot is kept that the catalog has never had. It is of a failed run, or newer than a restored catalog.
 const UNKNOWN_KEPT: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// A prune rewrites up to a tenth of the repository, or this much: in a small one, a single pack is more than a tenth.
+const REPACK_BYTES_MIN: u64 = 256 << 20;
 
 pub(crate) fn run(session: &Session, kept: &BTreeSet<String>, expired: &BTreeSet<String>) -> Result<(), JobError> {
     let repository = session.open()?;
@@ -30,7 +32,10 @@ pub(crate) fn run(session: &Session, kept: &BTreeSet<String>, expired: &BTreeSet
             removed.push(id);
         }
     }
-    let options = PruneOptions::default().fast_repack(true).ignore_snaps(removed.clone());
+    let packs = session.backend.list_with_size(FileType::Pack).or_damage()?;
+    let tenth = packs.iter().map(|(_, size)| u64::from(*size)).sum::<u64>() / 10;
+    let limit: LimitOption = format!("{}B", tenth.max(REPACK_BYTES_MIN)).parse().or_damage()?;
+    let options = PruneOptions::default().fast_repack(true).max_repack(limit).ignore_snaps(removed.clone());
     let plan = repository.prune_plan(&options).or_damage()?;
     repository.delete_snapshots(&removed).or_damage()?;
     repository.prune(&options, plan).or_damage()

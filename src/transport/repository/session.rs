@@ -44,7 +44,7 @@ impl Session {
         self.closed()?.open(&self.credentials()).or_damage()
     }
 
-    /// Creates what is missing of a repository. An earlier attempt may have been interrupted.
+    /// Creates the configuration, unless an interrupted attempt has.
     pub fn create(&self) -> Result<(), JobError> {
         if self.closed()?.config_id().or_damage()?.is_none() {
             // Packs have a fixed size, and chunks a low limit, because both are held in memory.
@@ -56,6 +56,11 @@ impl Session {
             config.set_chunk_max_size = "4 MiB".parse().ok();
             self.closed()?.init(&self.credentials(), &KeyOptions::default(), &config).or_damage()?;
         }
+        Ok(())
+    }
+
+    /// The same for the key file.
+    pub fn create_key(&self) -> Result<(), JobError> {
         if self.closed()?.list::<KeyId>().or_damage()?.next().is_none() {
             self.open()?.add_key(&self.password.0, &KeyOptions::default()).or_damage()?;
         }

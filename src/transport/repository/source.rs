@@ -12,7 +12,7 @@ use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ReadSource, ReadSourceEntry, RusticResult};
 
 use crate::monitor::Monitor;
-use crate::walk::{self, Walk, read_failed};
+use crate::walk::{self, Found, Walk, read_failed};
 
 /// A file up to this size is one chunk.
 const CHUNK_BYTES_MIN: u64 = 512 << 10;
@@ -67,29 +67,26 @@ impl Source {
 
     fn directory(root: &Path, time: Timestamp, monitor: Arc<Monitor>) -> Result<Self, String> {
         let mut sizes = Sizes::default();
-        for found in Walk::new(root) {
-            let found = found?.metadata;
+        for found in Walk::new(root, |found| Ok((found.metadata.clone(), found.data_bytes()?))) {
+            let (_, (found, data_bytes)) = found?;
             let length = if found.is_file() { found.len() } else { 0 };
             sizes.length = sizes.length.saturating_add(length);
             sizes.large = sizes.large.saturating_add(if length > CHUNK_BYTES_MIN { length } else { 0 });
-            sizes.space += (found.blocks() * 512).min(length.next_multiple_of(4096)) / found.nlink().max(1);
+            sizes.space = sizes.space.saturating_add(data_bytes.next_multiple_of(4096) / found.nlink().max(1));
             monitor.advance(0);
         }
         // The same for all files, so that their times still compress.
         let offset = SignedDuration::from_nanos(1 + base::random::below(1 << 30) as i64);
-        let entries = Walk::new(root).map_while(move |found| {
+        let entries = Walk::new(root, Found::describe).map_while(move |found| {
             monitor.check().ok()?;
-            let entry = found.and_then(|found| {
-                let described = found.describe().map_err(|error| read_failed(&found.path, &error))?;
-                Ok(described.map(|(mut node, file)| {
-                    node.meta.ctime = node.meta.ctime.map(|changed| stored_ctime(changed, time, offset));
-                    let (path, left, monitor) = (found.path.clone(), node.meta.size, Arc::clone(&monitor));
-                    // A file that grows faster than it is read would never end.
-                    let open = file.map(|file| Reader { inner: Box::new(file.take(left)), path, left, monitor });
-                    ReadSourceEntry { path: found.path, node, open }
-                }))
-            });
-            entry.map_err(|error| monitor.fail(error)).ok()
+            let (path, described) = found.map_err(|error| monitor.fail(error)).ok()?;
+            Some(described.map(|(mut node, file)| {
+                node.meta.ctime = node.meta.ctime.map(|changed| stored_ctime(changed, time, offset));
+                let (left, monitor) = (node.meta.size, Arc::clone(&monitor));
+                // A file that grows faster than it is read would never end.
+                let open = file.map(|it| Reader { inner: Box::new(it.take(left)), path: path.clone(), left, monitor });
+                ReadSourceEntry { path, node, open }
+            }))
         });
         let entries: Entries = Box::new(with_placeholders(entries.flatten()).map(Ok));
         Ok(Self { path: Path::new("/").join(walk::ROOT), sizes, entries: Mutex::new(Some(entries)) })

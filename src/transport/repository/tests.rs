@@ -151,12 +151,25 @@ fn odd_files_are_restored_exactly_by_barque_and_by_restic() {
 #[test]
 fn directory_that_becomes_a_link_during_the_walk_is_not_followed() {
     let fixture = Fixture::new("mkdir a b ../outside; touch a/file b/file; echo private > ../outside/file");
-    let mut walk = walk::Walk::new(&fixture.path("source")).map(Result::unwrap);
-    assert_eq!(walk.nth(1).unwrap().path, Path::new("/data/a"));
+    let length = |found: &walk::Found| Ok(found.metadata.is_file().then_some(found.metadata.len()));
+    let mut walk = walk::Walk::new(&fixture.path("source"), length).map(Result::unwrap);
+    assert_eq!(walk.nth(1).unwrap().0, Path::new("/data/a"));
     fixture.shell("cd source; mv a b ..; ln -s ../outside a; ln -s ../outside b");
-    let rest: Vec<_> =
-        walk.map(|found| (found.path, found.metadata.is_file().then_some(found.metadata.len()))).collect();
-    assert_eq!(rest, [("/data/a/file".into(), Some(0)), ("/data/b".into(), None)]);
+    assert_eq!(walk.collect::<Vec<_>>(), [("/data/a/file".into(), Some(0)), ("/data/b".into(), None)]);
+}
+
+#[test]
+fn private_files_are_read_as_their_owner_if_root_is_squashed() {
+    require!(is_root(), "root");
+    let fixture = Fixture::new("mkdir a; touch a/file z; chown -R 999 .; chmod 755 ..; chmod -R go= .; chmod 0 z");
+    let source = fixture.path("source");
+    let walk = std::thread::spawn(move || {
+        nix::unistd::setfsuid(65_534.into());
+        walk::Walk::new(&source, walk::Found::describe).map(|found| Ok(found?.0)).collect::<Vec<Result<_, String>>>()
+    });
+    let mut found = walk.join().unwrap();
+    assert!(found.pop().unwrap().unwrap_err().contains("no_root_squash"));
+    assert_eq!(found, ["/data", "/data/a", "/data/a/file"].map(|path| Ok(PathBuf::from(path))));
 }
 
 #[test]
@@ -191,6 +204,15 @@ fn backup_and_prune_can_be_interrupted_at_every_write() {
     assert!(needed > Some(1) && fixture.snapshots() == 1);
     fixture.restic(&restic, "restore latest --target other");
     assert_eq!(fixture.describe("other/data"), fixture.describe("source"));
+}
+
+#[test]
+fn restic_reads_the_image_of_a_block_volume() {
+    require!(let Some(restic) = restic(), "restic");
+    let fixture = Fixture::new("head -c 1M /dev/urandom > image; truncate -s 3M image");
+    let source = Data::Image(fixture.path("source/image"));
+    fixture.run(Operation::Backup { source, parent: None, time: base::clock::now() }, ANY, &[]).unwrap();
+    fixture.restic(&restic, "dump latest /volume.img | cmp - source/image");
 }
 
 #[test]
