@@ -1,6 +1,8 @@
 //! A claim's volume as the source of a backup, or as the target of a restore.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use backup_model::Consistency;
 use backup_model::job::Data;
@@ -10,6 +12,10 @@ use crate::claimed::ClaimedVolumes;
 use crate::context::Context;
 use crate::local::{Frozen, LocalVolume, Scratch};
 use crate::mounts::is_listed;
+
+/// How often a backup checks whether a VolumeSnapshot waits for it.
+const AWAITED_INTERVAL: Duration = Duration::from_secs(1);
+const POD_STOPPED: &str = "its pod stopped during the backup";
 
 /// A volume of this node, during one run.
 pub struct BackupVolume<'a> {
@@ -72,14 +78,13 @@ impl<'a> BackupVolume<'a> {
     /// When the data is missing or damaged, or the snapshot fails.
     pub async fn freeze(&mut self) -> Result<bool, String> {
         let Some(local) = &self.local else { return Ok(false) };
-        let (mounts, folders) = (self.context.local.mounts(), self.context.folders.clone());
-        let in_use = base::blocking(move || ClaimedVolumes::in_use(&folders)).await?;
-        self.idle_since = (!in_use.contains(&local.name)).then_some(mounts);
+        let mounts = self.context.local.mounts();
+        self.idle_since = (!self.in_use().await?.contains(&local.name)).then_some(mounts);
         self.frozen = self.context.local.freeze(local, self.scratch).await?;
         Ok(self.frozen.is_ok())
     }
 
-    /// What the backup reads. `pods` are the uids of the claim's running pods.
+    /// What the backup reads. `pods` are the uids of the claim's pods.
     ///
     /// # Errors
     /// When it cannot be mounted, or no pod has it mounted.
@@ -87,6 +92,25 @@ impl<'a> BackupVolume<'a> {
         match &self.local {
             Some(local) => self.context.local.expose(local, self.frozen.as_ref().ok(), self.scratch).await,
             None => self.path_of_pod(pods).map(if self.is_block() { Data::Image } else { Data::Directory }),
+        }
+    }
+
+    /// Returns, with a message, when the backup of `source` keeps a pod from stopping or from starting.
+    pub async fn until_blocking(&self, source: &Data) -> String {
+        let Some(local) = &self.local else {
+            let mut unmounting = self.context.unmounting.subscribe();
+            let is_source = |path| matches!(source, Data::Directory(own) | Data::Image(own) if *own == path);
+            while !unmounting.recv().await.is_ok_and(is_source) {}
+            return POD_STOPPED.to_owned();
+        };
+        // Without reflinks, a VolumeSnapshot is a copy of the unused volume, and the next pod waits for it.
+        let mut checks = tokio::time::interval(AWAITED_INTERVAL);
+        loop {
+            checks.tick().await;
+            let is_awaited = self.context.local.awaited().borrow().contains(&local.name);
+            if is_awaited && self.in_use().await.is_ok_and(|used| !used.contains(&local.name)) {
+                return "it was stopped for a VolumeSnapshot, and is tried again afterwards".to_owned();
+            }
         }
     }
 
@@ -105,7 +129,7 @@ impl<'a> BackupVolume<'a> {
     pub async fn consistency(&self, pods: &[String], source: &Data) -> Result<(Consistency, Option<String>), String> {
         // An empty directory is left where a pod's volume was mounted.
         if self.local.is_none() && self.source(pods).await.ok().as_ref() != Some(source) {
-            return Err("its pod stopped during the backup".to_owned());
+            return Err(POD_STOPPED.to_owned());
         }
         match &self.frozen {
             Ok(_) => Ok((Consistency::Snapshot, None)),
@@ -117,12 +141,17 @@ impl<'a> BackupVolume<'a> {
         }
     }
 
-    /// The empty data that a restore fills; `None` if the volume is complete.
+    /// The empty data that a restore of `bytes` fills; `None` if the volume is complete.
     ///
     /// # Errors
     /// When it cannot be created.
-    pub async fn stage(&self) -> Result<Option<Data>, String> {
-        self.context.local.stage(self.restored()?, self.scratch).await
+    pub async fn stage(&self, bytes: u64) -> Result<Option<Data>, String> {
+        self.context.local.stage(self.restored()?, bytes, self.scratch).await
+    }
+
+    /// Whether its space is allocated in advance, so that writes to it cannot fill the disk.
+    pub fn is_reserved(&self) -> bool {
+        self.local.as_ref().is_some_and(|local| self.context.local.reserves(local))
     }
 
     /// Makes the filled data the volume's.
@@ -133,6 +162,11 @@ impl<'a> BackupVolume<'a> {
         self.context.local.publish(self.restored()?, self.scratch).await
     }
 
+    async fn in_use(&self) -> Result<BTreeSet<String>, String> {
+        let folders = self.context.folders.clone();
+        base::blocking(move || ClaimedVolumes::in_use(&folders)).await
+    }
+
     fn restored(&self) -> Result<&LocalVolume, &'static str> {
         self.local.as_ref().ok_or("backups are restored only to local volumes")
     }
@@ -140,7 +174,8 @@ impl<'a> BackupVolume<'a> {
     fn path_of_pod(&self, pods: &[String]) -> Result<PathBuf, String> {
         let is_mount = self.volume.spec.as_ref().is_some_and(|spec| spec.nfs.is_some() || spec.csi.is_some());
         let claimed = pods.iter().flat_map(|uid| ClaimedVolumes::read(&self.context.folders, uid).0.into_values());
-        let mut paths = claimed.filter(|one| one.volume.metadata.name == self.volume.metadata.name).map(|one| one.path);
+        let name = self.volume.metadata.name.as_deref().unwrap_or_default();
+        let mut paths = claimed.filter(|one| one.is_persistent_volume(name)).map(|one| one.path);
         let found = paths.find(|path| path.is_absolute() && (!is_mount || is_listed(path).unwrap_or(false)));
         found.ok_or_else(|| "no running pod has its volume mounted".to_owned())
     }

@@ -23,6 +23,14 @@ pub(crate) struct ClaimedVolume {
     pub path: PathBuf,
 }
 
+impl ClaimedVolume {
+    /// Whether it is the PersistentVolume of this name. An inline volume has no claim, and can have any name.
+    pub fn is_persistent_volume(&self, name: &str) -> bool {
+        self.volume.metadata.name.as_deref() == Some(name)
+            && self.volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some())
+    }
+}
+
 /// The volumes of a pod, by the names that the pod gives them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -70,12 +78,7 @@ impl ClaimedVolumes {
     /// Whether another pod of this node than `uid` has the volume of this name.
     pub fn has_other_user(folder: &PodFolders, uid: &str, name: &str) -> io::Result<bool> {
         let all = Self::read_all(folder, Some(uid))?;
-        // Volumes that pods describe themselves have no claim, and any name.
-        let is_it = |volume: &PersistentVolume| {
-            volume.metadata.name.as_deref() == Some(name)
-                && volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some())
-        };
-        Ok(all.iter().flat_map(|pod| pod.0.values()).any(|one| is_it(&one.volume)))
+        Ok(all.iter().flat_map(|pod| pod.0.values()).any(|one| one.is_persistent_volume(name)))
     }
 
     /// Whether some of them lie on servers, or belong to drivers.

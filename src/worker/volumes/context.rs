@@ -10,7 +10,7 @@ use runtime::PodRef;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, broadcast, watch};
 
 /// The options of a node's volumes.
 #[derive(Debug, Clone)]
@@ -44,6 +44,8 @@ pub struct Context {
     pub(crate) folders: PodFolders,
     pub(crate) local: LocalVolumes,
     pub(crate) drivers: Drivers,
+    /// The NFS and CSI mounts that are about to be unmounted. Each attempt sends its path again.
+    pub(crate) unmounting: broadcast::Sender<PathBuf>,
     /// One lock for the volume files of each pod, by uid.
     files: NamedLocks,
 }
@@ -74,7 +76,8 @@ impl Context {
     ) -> Self {
         let drivers = Drivers::new(options.kubelet_dir);
         let Options { node, to_agents, .. } = options;
-        Self { node, to_agents, client, events, folders, local, drivers, files: NamedLocks::default() }
+        let unmounting = broadcast::Sender::new(16);
+        Self { node, to_agents, client, events, folders, local, drivers, unmounting, files: NamedLocks::default() }
     }
 
     /// The bytes that local volumes may take in all. May block.

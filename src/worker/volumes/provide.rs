@@ -130,6 +130,10 @@ async fn provide_local(
 /// With a message for the pod's event.
 pub(crate) async fn take_back(context: &Context, uid: &str, name: &str, claimed: &ClaimedVolume) -> Result<(), String> {
     let Some(spec) = &claimed.volume.spec else { return Ok(()) };
+    if spec.nfs.is_some() || spec.csi.is_some() {
+        // This stops a backup that reads the mount, and fails if there is none.
+        let _ = context.unmounting.send(claimed.path.clone());
+    }
     if spec.nfs.is_some() {
         // Also for a pod that has ended before it got the volume: the server may have stopped answering once it was mounted.
         return nfs::unmount(&context.folders.mounts_dir(uid).join(name)).await;

@@ -26,7 +26,7 @@ use crate::context::Context;
 const ERRORS_BYTES_MAX: usize = 16 << 10;
 const MESSAGE_CHARS_MAX: usize = 500;
 
-/// The running pods of a claim on this node, and their commands.
+/// The pods of a claim on this node, and the commands of those that run.
 #[derive(Default)]
 pub(super) struct Hooks {
     /// Their uids.
@@ -57,6 +57,9 @@ impl Hooks {
             let own = pods::view::pod_ref(pod);
             let mut running = context.runtime.list_pod(&own.uid).await.map_err(|error| error.to_string())?.containers;
             running.retain(|container| container.state.is_running());
+            // A pod that is about to stop is the last choice for reading the volume.
+            let is_last = running.is_empty() || pod.metadata.deletion_timestamp.is_some();
+            hooks.pods.insert(if is_last { hooks.pods.len() } else { 0 }, own.uid.clone());
             if running.is_empty() {
                 continue;
             }
@@ -74,7 +77,6 @@ impl Hooks {
             hooks.dump = hooks.dump.or(command(Phase::Dump)?);
             hooks.pre.extend(command(Phase::Pre)?);
             hooks.post.extend(command(Phase::Post)?);
-            hooks.pods.push(own.uid);
         }
         Ok(hooks)
     }

@@ -27,8 +27,8 @@ impl Work<'_> {
             (Task::Backup, parent) => Box::pin(self.back_up(volume, parent.as_ref())).await,
             (Task::Drill, Some(backup)) => self.drill(volume, backup).await,
             (Task::Restore, Some(backup)) => {
-                if let Some(target) = volume.stage().await? {
-                    self.download(&backup.snapshot, Some(target)).await?;
+                if let Some(target) = volume.stage(backup.bytes).await? {
+                    self.download(&backup.snapshot, Some(target), !volume.is_reserved()).await?;
                     volume.publish().await?;
                 }
                 Ok(Outcome::Done)
@@ -56,7 +56,11 @@ impl Work<'_> {
                 hooks::run_pending(self.context, self.name).await?;
             }
             let source = volume.source(&hooks.pods).await?;
-            self.job(operation(source.clone()), None).await.map(|output| (output, source))
+            let output = tokio::select! {
+                result = self.job(operation(source.clone()), None) => result,
+                reason = volume.until_blocking(&source) => Err(reason.into()),
+            };
+            output.map(|output| (output, source))
         };
         let result = tokio::select! {
             result = Box::pin(read) => result,
@@ -76,19 +80,19 @@ impl Work<'_> {
 
     async fn drill(&self, volume: &BackupVolume<'_>, backup: &Backup) -> Result<Outcome, JobError> {
         if let Some(dump) = &backup.dump {
-            self.download(dump, None).await?;
+            self.download(dump, None, false).await?;
         }
         let (started, target) = (Instant::now(), self.scratch.drill_target(backup.bytes, volume.is_block())?);
         let written = target.is_some();
-        tokio::select! {
-            result = self.download(&backup.snapshot, target) => result?,
-            reason = self.scratch.until_disk_full(), if written => return Err(reason.into()),
-        }
+        self.download(&backup.snapshot, target, written).await?;
         Ok(Outcome::Drilled { millis: started.elapsed().as_millis() as u64, written })
     }
 
-    async fn download(&self, snapshot: &str, target: Option<Data>) -> Result<(), JobError> {
-        self.job(Operation::Restore { snapshot: snapshot.to_owned(), target }, None).await.map(drop)
+    async fn download(&self, snapshot: &str, target: Option<Data>, takes_space: bool) -> Result<(), JobError> {
+        tokio::select! {
+            result = self.job(Operation::Restore { snapshot: snapshot.to_owned(), target }, None) => result.map(drop),
+            reason = self.scratch.until_disk_full(), if takes_space => Err(reason.into()),
+        }
     }
 
     async fn job(&self, operation: Operation, dump: Option<Dump<'_>>) -> Result<Output, JobError> {

@@ -6,7 +6,7 @@
 
 mod call;
 mod drivers;
-// Public for the fake driver in the tests of the agent.
+// Public for the drivers of tests.
 #[doc(hidden)]
 pub mod messages;
 mod registration;

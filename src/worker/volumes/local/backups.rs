@@ -59,7 +59,7 @@ impl LocalVolumes {
         Ok(())
     }
 
-    /// Lets a volume accept discards again, after its snapshot was removed.
+    /// After a backup's snapshot was removed: lets the volume accept discards again, and retries its VolumeSnapshots.
     pub async fn end_backup(&self, name: &str) {
         let lock = self.lock(name);
         let _guard = lock.lock().await;
@@ -69,6 +69,7 @@ impl LocalVolumes {
         {
             tracing::debug!(name, reason, "the volume has no discards until its next backup has ended");
         }
+        self.released.send_modify(|count| *count += 1);
     }
 
     /// Takes a snapshot. The inner error says why this machine cannot, and what would change that.
@@ -142,16 +143,24 @@ impl LocalVolumes {
         Ok(Data::Directory(point.join(DATA)))
     }
 
-    /// Creates an empty volume in a scratch directory; `None` if an earlier attempt has completed the restore.
-    pub async fn stage(&self, volume: &LocalVolume, scratch: &Scratch) -> Result<Option<Data>, String> {
+    /// Whether a volume's space is allocated when it is created.
+    pub fn reserves(&self, volume: &LocalVolume) -> bool {
+        volume.reserved && self.plain.is_none()
+    }
+
+    /// Creates an empty volume for `bytes` of data in a scratch directory; `None` if an earlier attempt has completed the
+    /// restore.
+    pub async fn stage(&self, volume: &LocalVolume, bytes: u64, scratch: &Scratch) -> Result<Option<Data>, String> {
         if self.exist_or_restore(&volume.name)? {
             return Ok(None);
         }
+        // The size of a block volume's backup includes its holes.
+        let unreserved = scratch::FREE_BYTES_MIN.saturating_add(if volume.is_block { 0 } else { bytes });
+        image::make_room(self.place.path(), if self.reserves(volume) { volume.bytes } else { unreserved })?;
         let data = match &self.plain {
             Some(reason) if volume.is_block => return Err(format!("volumeMode Block requires loop devices: {reason}")),
             Some(_) => scratch.0.join(&volume.name).join(DATA),
             None => {
-                image::make_room(self.place.path(), if volume.reserved { volume.bytes } else { 0 })?;
                 image::make(&scratch.0, volume).await?;
                 let staged = image::path(&scratch.0, &volume.name);
                 if volume.is_block {

@@ -14,7 +14,7 @@ use crate::mounts::tmpfs::unmount;
 pub(super) const FOLDER: &str = "scratch";
 /// The only mount point in a scratch directory.
 const MOUNT: &str = "mount";
-/// Snapshots and drills are given up before they leave less than this to the volumes.
+/// Snapshots, drills and restores are given up before they leave less than this to the volumes.
 pub(super) const FREE_BYTES_MIN: u64 = 256 << 20;
 /// The part of the disk that a drill leaves free, so that it causes no disk pressure.
 const DRILL_SPARE_PERCENT: u64 = 20;

@@ -114,7 +114,7 @@ impl LocalVolumes {
             Ok(()) => Ok(()),
             Err(Uncopied::InUse) => Err(format!(
                 "volume {source} is in use, and the file system of {} cannot clone it while mounted: stop the pods \
-                 that use it until this pod has started",
+                 that use it until this pod has started. A backup in progress uses it too",
                 self.place.path().display()
             )),
             Err(Uncopied::Failed(reason)) => Err(reason),
