@@ -158,12 +158,20 @@ groups:
     expr: max by (job, namespace, persistentvolumeclaim, task) (barque_backup_store_failed) == 1
     for: 30m
     labels: {severity: warning, finding: store-backup-failed}
-    annotations: {summary: "The {{ $labels.task }} of {{ or $labels.persistentvolumeclaim `the state` }} fails. `barque backup list` shows why."}
+    annotations:
+      summary: "The {{ $labels.task }} of {{ or $labels.persistentvolumeclaim `the state` }} fails. `barque backup list` shows why."
+      description: &last-backup >-
+        {{ $of := printf "{job=%q, namespace=%q, persistentvolumeclaim=%q}) > 0" $labels.job $labels.namespace $labels.persistentvolumeclaim -}}
+        Last backup: {{ with print "max(barque_backup_store_last_backup_seconds" $of | query }}{{ first . | value | humanizeTimestamp }}{{ else }}none{{ end }}.
+        Last drill: {{ with print "max(barque_backup_store_last_drill_seconds" $of | query }}{{ first . | value | humanizeTimestamp }}{{ else }}none{{ end }}.
+        Time to restore: {{ with print "max(barque_backup_store_restore_seconds" $of | query }}{{ first . | value | humanizeDuration }}{{ else }}unknown{{ end }}.
   - alert: BarqueStoreBackupOverdue
     expr: max by (job, namespace, persistentvolumeclaim) (barque_backup_store_overdue) == 1
     for: 5m
     labels: {severity: warning, finding: store-backup-overdue}
-    annotations: {summary: "The backup of {{ or $labels.persistentvolumeclaim `the state` }} is six hours late. See `barque backup list`."}
+    annotations:
+      summary: "The backup of {{ or $labels.persistentvolumeclaim `the state` }} is six hours late. See `barque backup list`."
+      description: *last-backup
   - alert: BarqueStoreTakenOver
     expr: max by (job) (barque_backup_store_superseded) == 1
     for: 5m

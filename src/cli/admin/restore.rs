@@ -17,8 +17,8 @@ pub async fn run(args: MasterRestoreArgs) -> Result<(), Error> {
     file.join = None;
     let options = file.options()?;
     let (Some(backup), Some(keys)) = (&args.backup, &args.keys) else { return from_store(&options, &args).await };
-    if args.site.at.is_some() || args.site.rehearsal || args.site.state_only {
-        return Err(Error::Usage("--at, --rehearsal and --state-only need --recovery-file".into()));
+    if args.site.at.is_some() || args.site.rehearsal || args.site.state_only || args.site.all_claims {
+        return Err(Error::Usage("--at, --rehearsal, --state-only and --all-claims need --recovery-file".into()));
     }
     let mut progress = Progress::new();
     let mut begin = |phase: &str| progress.begin(phase);

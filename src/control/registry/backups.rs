@@ -60,7 +60,8 @@ pub fn new_restore(
         let name = claims::bound_volume(claim)?;
         let volume = state.get(&Key::new("persistentvolumes", "", name))?.typed::<PersistentVolume>().ok()?;
         let reclaim_policy = volume.spec.as_ref()?.persistent_volume_reclaim_policy.clone()?;
-        Some(Former { volume: name.to_owned(), node: claims::local_node(&volume).map(str::to_owned), reclaim_policy })
+        let (node, requested) = (claims::local_node(&volume).map(str::to_owned), Some(claims::requested_bytes(claim)));
+        Some(Former { volume: name.to_owned(), node, reclaim_policy, requested })
     };
     let former = previous.map_or_else(present, |previous| previous.former);
     Restore { id: base::random::suffix(8), source: source.clone(), backup, former, ..Restore::default() }

@@ -113,6 +113,9 @@ pub struct RestoreRequest {
     pub snapshot: String,
     /// The claim's new size in bytes.
     pub size: Option<i64>,
+    /// Whether this restore was in progress when the command made its plan. If it has ended since, none begins.
+    #[serde(default)]
+    pub resumes: bool,
 }
 
 /// The objects of a namespace in a backup of the state, with the values of its Secrets.

@@ -36,6 +36,11 @@ pub struct Hook {
 }
 
 impl Hook {
+    /// Whether a pod has the annotation of any hook, valid or not.
+    pub fn is_named_by(pod: &Pod) -> bool {
+        [Phase::Dump, Phase::Pre, Phase::Post].into_iter().any(|phase| Self::of(pod, phase) != Ok(None))
+    }
+
     /// The hook of a pod for a phase. Barque's annotations take precedence over Velero's.
     ///
     /// # Errors

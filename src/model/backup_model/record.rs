@@ -41,7 +41,7 @@ pub struct Record {
     pub due: Option<Timestamp>,
     /// When the last backup ended. The schedule continues from then, so a slow backup leaves time for other runs.
     pub completed: Option<Timestamp>,
-    /// Whether a backup is due early: a claim's after its restore, and the state's after a claim's backup.
+    /// Whether a backup is due early: a claim's after its restore, and the state's after a claim's backup or restore.
     pub outdated: bool,
     /// The tasks that an administrator wants to run now.
     pub requested: BTreeSet<Task>,

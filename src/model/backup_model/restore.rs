@@ -43,7 +43,7 @@ pub struct Restore {
 }
 
 /// The volume that a claim had before its restore.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Former {
     /// Its name.
@@ -52,6 +52,8 @@ pub struct Former {
     pub node: Option<String>,
     /// Its reclaim policy, which is `Retain` during the restore.
     pub reclaim_policy: String,
+    /// The bytes that the claim requested.
+    pub requested: Option<i64>,
 }
 
 /// What a restore needs next.
@@ -126,6 +128,20 @@ pub fn suspend(cron_job: &mut Value) -> bool {
         cron_job["metadata"]["labels"][SUSPENDED_LABEL] = json!("true");
     }
     is_active
+}
+
+/// Makes the NFS and CSI volumes read-only that a pod or a template names without a claim. Returns whether it has any.
+pub fn protect_inline_volumes(object: &mut Value) -> bool {
+    let mut has_any = false;
+    for spec in ["/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec", "/data/spec/template/spec"] {
+        let volumes = object.pointer_mut(spec).and_then(|spec| spec.get_mut("volumes")?.as_array_mut());
+        for (kind, source) in volumes.into_iter().flatten().filter_map(Value::as_object_mut).flatten() {
+            if matches!(kind.as_str(), "nfs" | "csi") && source.is_object() {
+                (source["readOnly"], has_any) = (json!(true), true);
+            }
+        }
+    }
+    has_any
 }
 
 /// A size that holds a backup, in whole MiB, if the `requested` bytes do not.

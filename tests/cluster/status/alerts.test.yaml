@@ -169,6 +169,17 @@ tests:
   - {series: 'barque_backup_store_failed{job="barque", persistentvolumeclaim="data", task="drill"}', values: 1x120}
   - {series: 'barque_backup_store_overdue{job="barque", persistentvolumeclaim="data"}', values: 1x120}
   - {series: 'barque_backup_store_superseded{job="barque"}', values: 1x120}
+  - {series: 'barque_backup_store_last_backup_seconds{job="barque", persistentvolumeclaim="data"}', values: 60x120}
+  - {series: 'barque_backup_store_last_drill_seconds{job="barque", persistentvolumeclaim="other"}', values: 60x120}
+  - {series: 'barque_backup_store_restore_seconds{job="barque", persistentvolumeclaim="data"}', values: 90x120}
+  alert_rule_test:
+  - alertname: BarqueStoreBackupOverdue
+    eval_time: 2h
+    exp_alerts:
+    - exp_labels: {job: barque, persistentvolumeclaim: data, severity: warning, finding: store-backup-overdue}
+      exp_annotations:
+        summary: "The backup of data is six hours late. See `barque backup list`."
+        description: "Last backup: 1970-01-01 00:01:00 +0000 UTC. Last drill: none. Time to restore: 1m 30s."
   promql_expr_test:
   - expr: group by (alertname) (ALERTS{alertstate="firing"})
     eval_time: 2h

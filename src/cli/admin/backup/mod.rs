@@ -64,10 +64,10 @@ async fn list(options: SelectionArgs) -> Result<(), Error> {
             Err(error) => json!({"master": name, "error": error.to_string()}),
         });
     }
-    let store = backup_store::list::overview(&client, options.namespace.as_deref(), LIST_DEADLINE).await;
+    let store = backup_store::overview::fetch(&client, options.namespace.as_deref(), LIST_DEADLINE).await;
     let mut text = table::render(&masters);
     if let Some(store) = store {
-        text += &format!("\n{}\n{}", store.headline(), backup_store::list::table(&store.subjects));
+        text += &format!("\n{}\n{}", store.headline(), backup_store::overview::table(&store.subjects));
         masters.iter_mut().for_each(|master| master["store"] = json!(store));
     }
     match options.output {

@@ -177,6 +177,9 @@ pub struct SiteArgs {
     /// Restore only the state, because the nodes and their volumes have survived
     #[arg(long, requires = "recovery_file", conflicts_with = "rehearsal")]
     pub state_only: bool,
+    /// Also restore NFS and CSI claims, to local volumes, because their servers are lost too
+    #[arg(long, requires = "recovery_file", conflicts_with = "state_only")]
+    pub all_claims: bool,
 }
 
 /// The state or a claim.

@@ -5,6 +5,7 @@ mod connection;
 mod dump;
 mod enable;
 pub(crate) mod list;
+pub(crate) mod overview;
 mod recovery_file;
 pub(crate) mod restore;
 mod runs;

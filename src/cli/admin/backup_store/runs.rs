@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::args::{SelectionArgs, SubjectName};
 use super::connection::{Connection, POLL_INTERVAL, refused};
-use super::list;
+use super::overview;
 use crate::Error;
 use crate::insight::request::show;
 use crate::progress::Progress;
@@ -48,7 +48,7 @@ pub async fn run(task: Task, args: SelectionArgs) -> Result<(), Error> {
         all.subjects.extend(results.subjects);
         all.failed.extend(results.failed);
     }
-    show(args.output, &all, || list::table(&all.subjects));
+    show(args.output, &all, || overview::table(&all.subjects));
     match all.failed.first_key_value() {
         None => Ok(()),
         Some((subject, reason)) => Err(refused(format!("the {} of {subject} failed: {reason}", task.name()))),

@@ -22,7 +22,8 @@ pub fn next_steps(request: &Request) -> &'static str {
 
 pub fn request(file: &Path, args: &SiteArgs) -> Result<Request, Error> {
     let recovery = recovery_file::read("recovery file", file, Recovery::parse)?;
-    Ok(Request { recovery, at: args.at, rehearsal: args.rehearsal, state_only: args.state_only })
+    let SiteArgs { at, rehearsal, state_only, all_claims } = *args;
+    Ok(Request { recovery, at, rehearsal, state_only, all_claims })
 }
 
 /// What the restore will do.
@@ -33,7 +34,11 @@ pub fn describe(Site { head, plan, .. }: &Site, request: &Request) -> String {
     let claims = plan.claims.iter().map(|(name, fate)| match fate {
         ClaimFate::Restored(backup) => format!("Claim {name} gets {}.", text::backup(backup, now)),
         ClaimFate::Kept => {
-            format!("Claim {name} keeps its NFS or CSI volume. If that is lost too, use `barque restore`.")
+            // A later backup could be of an empty volume.
+            let ((namespace, claim), at) =
+                (name.split_once('/').unwrap_or_default(), request.at.unwrap_or(now).min(now));
+            let command = format!("barque restore pvc/{claim} -n {namespace} --at {at:.0}");
+            format!("Claim {name} keeps its NFS or CSI volume. If that is lost too, run `{command}`.")
         }
         ClaimFate::Lost => format!("Claim {name} has NO BACKUP. Its pods wait until you recreate the claim."),
     });

@@ -38,6 +38,8 @@ const DIR: &str = ".barque";
 const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
 /// Interval between surveys while a master may have just died.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the status waits for the list of backups.
+const BACKUPS_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Shows the status once.
 pub async fn run(args: StatusArgs) -> Result<(), Error> {
@@ -48,7 +50,7 @@ pub async fn run(args: StatusArgs) -> Result<(), Error> {
     let is_named = args.kubeconfig.is_some() || nothing_here && places.iter().any(|path| path.exists());
     let report = if is_named {
         let (client, _) = kubeconfig::administrator(&places)?;
-        Report::new(&observe(survey::survey(&client).await, &places), |_| None)
+        report(&client, &observe(survey::survey(&client).await, &places), |_| None).await
     } else {
         local(&dir).await?
     };
@@ -61,6 +63,18 @@ pub async fn run(args: StatusArgs) -> Result<(), Error> {
         Output::Text => print!("{}", report.render()),
     }
     args.check.map_or(Ok(()), |level| check(&report.findings, level))
+}
+
+/// The report of an observation, with the last backup of each claim if the caller may read that.
+async fn report(client: &Client, seen: &Observation, pid: impl Fn(&str) -> Option<i32>) -> Report {
+    let mut report = Report::new(seen, pid);
+    if seen.leader().is_some()
+        && seen.cluster.backup_store.as_ref().is_some_and(|store| store.enabled)
+        && let Some(store) = Box::pin(super::backup_store::overview::fetch(client, None, BACKUPS_DEADLINE)).await
+    {
+        report.backups = store.subjects.into_iter().filter(|one| one.deleted.is_none()).collect();
+    }
+    report
 }
 
 /// Fails if there are findings of this level or above.
@@ -186,7 +200,7 @@ async fn local(dir: &Path) -> Result<Report, Error> {
     let mut seen = observe(survey::named(&client, masters).await, &[layout::kubeconfig_path(dir)]);
     let is_simulated = layout.runtime == RuntimeChoice::Sim;
     seen.local = Some(Local { is_simulated, has_gateway: pid(layout::GATEWAY).is_some() });
-    let mut report = Report::new(&seen, pid);
+    let mut report = report(&client, &seen, pid).await;
     if report.cluster.is_none() {
         report.cluster = master::cluster_id(&founder(dir, &layout));
     }

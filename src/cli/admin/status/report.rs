@@ -20,6 +20,11 @@ pub struct Report {
     api_address: Option<ApiAddress>,
     masters: Vec<Master>,
     nodes: Vec<Node>,
+    /// The state and the claims in the backup store.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<backup_model::Summary>,
+    #[serde(skip)]
+    now: jiff::Timestamp,
     /// How many more masters may fail, counting only those that answer here and keep up with the leader.
     tolerates: usize,
     /// The text of each finding.
@@ -106,6 +111,8 @@ impl Report {
             nodes: nodes
                 .map(|node| Node { name: node.name.clone(), pid: pid(&node.name), ready: node.ready })
                 .collect(),
+            backups: Vec::new(),
+            now: seen.now,
             tolerates: seen.tolerates(),
             warnings: findings.iter().map(Finding::text).collect(),
             findings,
@@ -128,6 +135,9 @@ impl Report {
         let _ = writeln!(out, "\n{:<14} {:<12} {:>8}", "NODE", "READY", "PID");
         for Node { name, pid, ready } in &self.nodes {
             let _ = writeln!(out, "{name:<14} {:<12} {:>8}", if *ready { "yes" } else { "NO" }, shown(*pid));
+        }
+        if !self.backups.is_empty() {
+            let _ = write!(out, "\n{}", crate::admin::backup_store::overview::rows(&self.backups, self.now));
         }
         for finding in &self.findings {
             let _ = writeln!(out, "\n! {} [{}: {}]", finding.text(), finding.severity.name(), finding.code);

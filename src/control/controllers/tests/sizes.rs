@@ -237,8 +237,11 @@ async fn claim_is_unbound_for_a_restore(cluster: &mut Cluster) {
     let claim = cluster.create(namespaced("v1/PersistentVolumeClaim", "data", claim_spec()));
     cluster.settle().await;
     let subject = backup_model::Subject::claim(&claim, cluster.get(&claim)["metadata"]["uid"].as_str().unwrap());
-    let former =
-        Some(backup_model::restore::Former { volume: "former".into(), node: None, reclaim_policy: "Delete".into() });
+    let former = Some(backup_model::restore::Former {
+        volume: "former".into(),
+        reclaim_policy: "Delete".into(),
+        ..Default::default()
+    });
     let restore = Some(backup_model::restore::Restore { id: "abc".into(), former, ..Default::default() });
     let record = backup_model::Record { restore, ..backup_model::Record::new(subject.clone(), "") };
     let hidden =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backup_model::api::{ClaimName, Request, RestoreRequest, Selection};
 use backup_model::restore::{self, Restore};
 use backup_model::schedule::Timetable;
-use backup_model::{Record, Subject, Task, text};
+use backup_model::{Backup, Record, Subject, Task, text};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use objects::quantity::Quantity;
 use objects::{Key, Status, conditions};
@@ -104,14 +104,19 @@ fn find_claim(
 fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>, Status> {
     let (subject, claim) = find_claim(&opened.state, &wanted.target)?;
     let (mut target, mut source) = (opened.record(&subject)?, opened.record(&wanted.source)?);
+    if wanted.resumes
+        && target.restore.as_ref().is_none_or(|it| it.is_cancelled || it.backup.snapshot != wanted.snapshot)
+    {
+        return Ok(vec![target]);
+    }
     let backup = source.backups.iter().find(|backup| backup.snapshot == wanted.snapshot && !source.subject.is_state());
     let backup = backup.ok_or_else(|| refused("the backup has expired: see `barque backup list`"))?.clone();
-    restore::check_target(&claim, &source.template, &backup, wanted.size).map_err(refused)?;
     let previous = target.restore.take();
-    if previous.is_none() {
-        check_capacity(&opened.state, &claim, wanted.size)?;
-    }
     let size = wanted.size.or(previous.as_ref().and_then(|previous| previous.size));
+    restore::check_target(&claim, &source.template, &backup, size).map_err(refused)?;
+    if previous.is_none() {
+        check_capacity(&opened.state, &claim, &backup, size)?;
+    }
     let is_repeated = |previous: &Restore| {
         (&previous.backup, previous.size) == (&backup, size) && !previous.is_cancelled && target.failures.is_empty()
     };
@@ -124,9 +129,7 @@ fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>
             let mut restore = backups::new_restore(&opened.state, &claim, previous, &source.subject, backup);
             // A lost node has newer data than the backup. Its volume is retained, even if the node comes back.
             if let Some(former) = &mut restore.former {
-                former
-                    .node
-                    .take_if(|node| !opened.state.get(&Key::new("nodes", "", node)).is_some_and(|it| is_ready(it)));
+                former.node.take_if(|node| is_lost(&opened.state, node));
             }
             Restore { size, ..restore }
         }
@@ -136,12 +139,21 @@ fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>
     Ok([target].into_iter().chain((source.subject != subject).then_some(source)).collect())
 }
 
-/// Refuses to stop the pods of a claim if no node could reserve its second volume.
-fn check_capacity(state: &State, claim: &PersistentVolumeClaim, size: Option<i64>) -> Result<(), Status> {
+/// Refuses to stop the pods of a claim if no node has capacity for its second volume.
+fn check_capacity(
+    state: &State,
+    claim: &PersistentVolumeClaim,
+    backup: &Backup,
+    size: Option<i64>,
+) -> Result<(), Status> {
     let reserved =
         |volume: &Arc<Stored>| volume.typed::<PersistentVolume>().map_or(0, |it| claims::reserved_bytes(&it));
-    let present =
-        claims::bound_volume(claim).and_then(|name| state.get(&Key::new(VOLUMES, "", name))).map_or(0, reserved);
+    let present = claims::bound_volume(claim).and_then(|name| state.get(&Key::new(VOLUMES, "", name)));
+    let present = present.and_then(|volume| volume.typed::<PersistentVolume>().ok());
+    // Without a usable volume its pods are down already, and the restore can wait for capacity.
+    let Some(present) = present.filter(|it| !claims::local_node(it).is_some_and(|node| is_lost(state, node))) else {
+        return Ok(());
+    };
     let available = |node: &Arc<Stored>| {
         let typed = node.typed::<Node>().ok().filter(|_| is_ready(node))?;
         let typed = Some(typed).filter(|it| it.spec.as_ref().is_none_or(|spec| spec.unschedulable != Some(true)))?;
@@ -149,16 +161,28 @@ fn check_capacity(state: &State, claim: &PersistentVolumeClaim, size: Option<i64
         let volumes = state.find(&VOLUMES.into(), "", Term::Label(claims::NODE_LABEL, &node.key.name));
         Some(volumes.map(reserved).fold(capacity.to_bytes(), i64::saturating_sub))
     };
-    let needed = size.unwrap_or(present);
-    if present == 0 || state.list(&"nodes".into()).any(|node| available(node) >= Some(needed)) {
+    let needed = match claims::reserved_bytes(&present) {
+        0 => i64::try_from(backup.bytes).unwrap_or(i64::MAX),
+        reserved => size.unwrap_or(reserved),
+    };
+    let or_delete = if claims::reserved_bytes(&present) > 0 {
+        ", or scale its workload to zero and delete the claim first"
+    } else {
+        ""
+    };
+    if state.list(&"nodes".into()).any(|node| available(node) >= Some(needed)) {
         return Ok(());
     }
     Err(refused(format!(
-        "no node has {} available for the new volume of claim {}, beside its present one: add or uncordon a node, raise volumesSize, \
-         or scale its workload to zero and delete the claim first",
+        "no node has {} available for the new volume of claim {}, beside its present one: add or uncordon a node, or \
+         raise volumesSize{or_delete}",
         text::size(needed.unsigned_abs()),
         claim.metadata.name.as_deref().unwrap_or_default()
     )))
+}
+
+fn is_lost(state: &State, node: &str) -> bool {
+    !state.get(&Key::new("nodes", "", node)).is_some_and(|it| is_ready(it))
 }
 
 fn is_ready(node: &Stored) -> bool {
@@ -173,5 +197,6 @@ fn cancel_restore(opened: &Opened, claim: &ClaimName) -> Result<Vec<Record>, Sta
         return Err(refused(format!("claim {subject} has no former volume to return to: delete the claim instead")));
     }
     restore.is_cancelled = true;
-    Ok(vec![record])
+    // A restore of the cluster must not resume it.
+    Ok(vec![record, Record { outdated: true, ..opened.record(&Subject::STATE)? }])
 }

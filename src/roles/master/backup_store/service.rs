@@ -115,8 +115,11 @@ impl Service {
                 (Report::Progress(_), None) => {}
                 (Report::Finished(result), _) => {
                     record.finish(result.clone(), base::clock::now());
-                    // A restore of the cluster finds the claims' backups in the state's.
-                    if result.is_ok() && task == Some(Task::Backup) && !record.subject.is_state() {
+                    // A restore of the cluster finds the claims' backups and volumes in the state's backup.
+                    if result.is_ok()
+                        && matches!(task, Some(Task::Backup | Task::Restore))
+                        && !record.subject.is_state()
+                    {
                         other = Some(Record { outdated: true, ..opened.record(&Subject::STATE)? });
                     }
                     // Later backups must not share data with one that a restore has found damaged.

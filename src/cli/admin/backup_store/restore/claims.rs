@@ -18,6 +18,8 @@ use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::{Connection, newest, refused};
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
+const NOT_SHARED: &str = "All its pods must then run on one node, and its manifest must not set volumeName. To keep its \
+    volume, restore with --as and copy the files.";
 /// For this long after a restore, the same command is taken for a repetition.
 const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
 
@@ -46,19 +48,25 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
         let (now, created) =
             (base::clock::now(), volume.as_ref().and_then(|it| it.metadata.creation_timestamp.as_ref()));
         if let Some(created) = created.filter(|it| own.restored.is_some() && now.duration_since(it.0) < RECENT)
-            && !(args.again || args.at.is_some() || args.copy.is_some())
+            && !(args.again || args.at.is_some() && backup.time < created.0 || args.copy.is_some())
         {
             let (name, age) = (&target.name, text::ago(created.0, now));
             return Err(refused(format!(
-                "claim {name} was restored {age}: pass --again to discard what was written since its newest backup"
+                "claim {name} was restored {age}: pass --again to discard what was written since the backup"
             )));
         }
-        let is_unfinished = claims::restore_of(present).is_some() && own.restore.is_none_or(|it| it.former.is_none());
+        let is_unfinished =
+            claims::restore_of(present).is_some() && own.restore.as_ref().is_none_or(|it| it.former.is_none());
         if args.copy.is_some() && !is_unfinished {
             return Err(refused(format!(
                 "claim {}/{} exists: choose another name for --as",
                 target.namespace, target.name
             )));
+        }
+        let running = own.restore.filter(|it| !it.is_cancelled && it.backup == *backup);
+        if let Some(restore) = running.filter(|it| args.size.is_none() || args.size == it.size) {
+            plan.resume(target, restore);
+            return Ok(plan);
         }
     }
     plan.add(target.clone(), (record, backup), args.size);
@@ -72,6 +80,9 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
         let kept = if is_local { "is kept for at least a day, unless its space is needed" } else { "is retained" };
         plan.lines
             .push(format!("Its pods are stopped, and start again on a new local volume. The volume {volume} {kept}."));
+        if !is_local {
+            plan.lines.push(NOT_SHARED.to_owned());
+        }
     }
     // A claim that was deleted by mistake may have been replaced by an empty one, and that backed up.
     let earlier = records.iter().filter(|other| other.subject != record.subject).filter_map(|it| it.backup_at(args.at));
@@ -133,7 +144,7 @@ pub async fn of_node(connection: &Connection, node: &str, at: Option<Timestamp>)
             continue;
         }
         if let Some(restore) = record.restore.clone().filter(|restore| at.is_none() && !restore.is_cancelled) {
-            plan.add(target, (&Record::new(restore.source, ""), &restore.backup), None);
+            plan.resume(target, restore);
             continue;
         }
         match record.backup_at(at) {

@@ -26,9 +26,11 @@ pub async fn restores(connection: &Connection, mut waiting: Vec<(Subject, String
             let one = one.ok_or_else(|| refused(format!("the restore of {subject} was cancelled")))?;
             if let Some(failure) = one.failures.get(&Task::Restore) {
                 progress.fail();
+                let has_former = one.restore.as_ref().is_some_and(|restore| restore.former.is_some());
+                let cancel = if has_former { ", or --cancel to return to the claim's former volume" } else { "" };
                 return Err(refused(format!(
                     "the restore of {subject} failed: {}. Its pods wait while the cluster retries. Pass --at for another \
-                     backup, or --cancel to return to the claim's former volume",
+                     backup{cancel}",
                     failure.message
                 )));
             }

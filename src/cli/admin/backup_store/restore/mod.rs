@@ -77,12 +77,20 @@ async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
     if failed.iter().any(|one| ["Namespace", "PersistentVolumeClaim"].contains(&one.object.kind.as_str())) {
         return Err(incomplete());
     }
-    let mut begun = Vec::new();
+    // One claim that is refused does not hold up the others.
+    let (mut begun, mut refusals) = (Vec::new(), Vec::new());
     for request in plan.restores {
         let snapshot = request.snapshot.clone();
-        begun.push((connection.ask(Request::Restore(Box::new(request))).await?, snapshot));
+        match connection.ask(Request::Restore(Box::new(request))).await {
+            Ok(subject) => begun.push((subject, snapshot)),
+            Err(error) => refusals.push(error),
+        }
     }
-    follow::restores(connection, begun).await?;
+    refusals.extend(follow::restores(connection, begun).await.err());
+    if let Some(last) = refusals.pop() {
+        refusals.iter().for_each(|error| eprintln!("barque: {error}"));
+        return Err(last);
+    }
     if failed.is_empty() { Ok(()) } else { Err(incomplete()) }
 }
 

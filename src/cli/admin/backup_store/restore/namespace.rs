@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use backup_model::api::{ClaimName, NamespaceBackup, Request};
-use backup_model::{Record, restore, text};
+use backup_model::{restore, text};
 use explain::text::counted;
 use explain::undelete::from_backup;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -50,7 +50,7 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
             continue;
         }
         if let Some(restore) = running.filter(|_| args.at.is_none()) {
-            plan.add(target, (&Record::new(restore.source, ""), &restore.backup), None);
+            plan.resume(target, restore);
             continue;
         }
         let records = connection.records(&connection.claim(Some(name), claim)).await?;
@@ -63,7 +63,10 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
             None if claims::bound_or_lost_volume(original).or(claims::restore_of(original)).is_none()
                 && claims::data_source(original).is_none() => {}
             None if args.without_data => {
-                plan.lines.push(format!("Claim {namespace}/{claim} has no backup, and will be EMPTY."))
+                let is_static = original.spec.as_ref().is_some_and(|it| it.storage_class_name.as_deref() == Some(""));
+                let result =
+                    if is_static { "binds any available PersistentVolume that matches" } else { "will be EMPTY" };
+                plan.lines.push(format!("Claim {namespace}/{claim} has no backup, and {result}."));
             }
             None => {
                 return Err(refused(format!(

@@ -1,6 +1,7 @@
 //! What a restore will do.
 
 use backup_model::api::{ClaimName, RestoreRequest};
+use backup_model::restore::Restore;
 use backup_model::{Backup, Consistency, Record, text};
 use base::percent::encode;
 use client::Client;
@@ -40,7 +41,16 @@ impl Plan {
             source: record.subject.clone(),
             snapshot: backup.snapshot.clone(),
             size,
+            resumes: false,
         });
+    }
+
+    /// Follows a restore that is in progress.
+    pub fn resume(&mut self, target: ClaimName, restore: Restore) {
+        self.add(target, (&Record::new(restore.source, ""), &restore.backup), restore.size);
+        if let Some(request) = self.restores.last_mut() {
+            request.resumes = true;
+        }
     }
 }
 

@@ -307,3 +307,10 @@ fn a_new_local_cluster_has_no_warnings() {
     check(&seen, &["simulated"], &[]);
     assert_eq!(find(&seen)[0].severity, Severity::Info);
 }
+
+#[test]
+fn overdue_backup_in_the_store_names_its_claims() {
+    let overdue = json!({"count": 2, "names": ["shop/data"]});
+    let seen = with(ALL, "backup_store", json!({"enabled": true, "overdue": overdue}));
+    check(&seen, &["store-backup-overdue"], &["shop/data and 1 more"]);
+}

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use backup_model::hooks::Hook;
 use backup_model::schedule::{self, Holder, Situation, Timetable};
 use backup_model::{LEADER, RECORDS, Record, SETTINGS, Settings, Subject, restore};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use objects::{Key, Resource};
 use placement::claims;
 use registry::{Draft, backups};
@@ -123,7 +124,9 @@ fn holder(
     let is_running = |node: &&str| record.run.as_ref().is_some_and(|run| run.executor == *node);
     let Some(node) = claims::local_node(&volume) else {
         let running = pods.iter().filter(|pod| pod.meta().field("status.phase") == "Running");
-        let mut nodes = running.map(|pod| pod.meta().field("spec.nodeName"));
+        // Hooks run only on the node that reads the volume.
+        let with_hooks = running.clone().filter(|pod| pod.typed::<Pod>().is_ok_and(|pod| Hook::is_named_by(&pod)));
+        let mut nodes = with_hooks.chain(running).map(|pod| pod.meta().field("spec.nodeName"));
         return Ok(match nodes.clone().find(is_running).or_else(|| nodes.find(|node| is_ready(state, node))) {
             Some(node) => Holder::Executor(node.to_owned()),
             None => Holder::Unavailable(format!(

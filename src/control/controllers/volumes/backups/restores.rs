@@ -78,6 +78,7 @@ pub(super) fn advance(
             set_policy(draft, volume, &former.reclaim_policy)?;
             let volume = value_of(volume)?;
             draft.edit_immutable(stored, |claim| {
+                request(claim, restore.size.and(former.requested));
                 claims::bind_claim(claim, &volume);
                 claims::end_restore(claim);
             })?;
@@ -105,7 +106,11 @@ fn stop(state: &State, pods: &[&Stored], draft: &mut Draft) -> Result<String, Er
 fn unbind(claim: &mut Value, restore: &Restore) {
     claims::unbind_claim(claim);
     claim["metadata"]["annotations"][claims::RESTORE] = json!(restore.id);
-    if let Some(bytes) = restore.size {
+    request(claim, restore.size);
+}
+
+fn request(claim: &mut Value, size: Option<i64>) {
+    if let Some(bytes) = size {
         claim["spec"]["resources"]["requests"]["storage"] = json!(Quantity::from_bytes(bytes).to_string());
     }
 }

@@ -1,7 +1,7 @@
 //! The changes that prepare a backup of the state for new machines. They are applied before the first master starts, so
 //! no controller ever acts on the lost machines, and no CronJob runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backup_model::restore::{self, Restore};
@@ -22,6 +22,18 @@ use crate::backup_store::catalog;
 /// What describes the lost machines.
 const OF_MACHINES: [&str; 5] =
     ["nodes", "csinodes.storage.k8s.io", "volumeattachments.storage.k8s.io", POD_RANGES, POD_RANGES_IPV6];
+/// What has the spec of a pod.
+const WITH_POD_SPECS: [&str; 9] = [
+    "pods",
+    "replicationcontrollers",
+    "replicasets.apps",
+    "deployments.apps",
+    "statefulsets.apps",
+    "daemonsets.apps",
+    "controllerrevisions.apps",
+    "jobs.batch",
+    "cronjobs.batch",
+];
 /// For how many nodes, and how long, claims wait. Otherwise the first machine would get all volumes.
 const AWAITED_NODES_MAX: usize = 3;
 const NODES_WAIT: SignedDuration = SignedDuration::from_mins(5);
@@ -37,12 +49,15 @@ pub struct Request {
     pub rehearsal: bool,
     /// Whether only the masters are lost, so that nodes, pods and volumes stay as they are.
     pub state_only: bool,
+    /// Whether NFS and CSI volumes are lost too.
+    pub all_claims: bool,
 }
 
 impl Request {
     /// What identifies it, without a secret.
     pub(super) fn marker(&self) -> String {
-        json!({"store": self.recovery.key.id(), "at": self.at, "rehearsal": self.rehearsal, "stateOnly": self.state_only}).to_string()
+        json!({"store": self.recovery.key.id(), "at": self.at, "rehearsal": self.rehearsal, "stateOnly": self.state_only,
+            "allClaims": self.all_claims}).to_string()
     }
 }
 
@@ -79,7 +94,10 @@ impl Edits {
     }
 
     fn edit<T>(&mut self, stored: &Stored, change: impl FnOnce(&mut Value) -> T) -> Result<T, Error> {
-        let mut value = value_of(stored)?;
+        let mut value = match self.0.get(&stored.key) {
+            Some(Some(edited)) => edited.to_value(stored.revision.0)?,
+            _ => value_of(stored)?,
+        };
         let result = change(&mut value);
         self.0.insert(stored.key.clone(), Some(Object::new(&*kind_of(stored)?, &value)?));
         Ok(result)
@@ -99,6 +117,11 @@ pub(super) fn adapt(
     edits.delete(state.list(&RECORDS.into()));
     for (subject, record) in &mut records {
         record.restore = backups::record(state, settings, subject)?.restore;
+        let resumed = record.restore.iter().filter(|it| request.state_only && !it.is_cancelled && !it.is_filled);
+        plan.claims.extend(resumed.map(|it| (subject.to_string(), ClaimFate::Restored(it.backup.clone()))));
+    }
+    if request.rehearsal {
+        protect_original(state, &mut edits)?;
     }
     if !request.state_only {
         plan.nodes = state.count(&"nodes".into());
@@ -106,16 +129,20 @@ pub(super) fn adapt(
         for cron_job in state.list(&"cronjobs.batch".into()) {
             plan.cron_jobs += usize::from(edits.edit(cron_job, restore::suspend)?);
         }
+        let snapshots: BTreeSet<String> =
+            records.values().flat_map(|record| &record.backups).map(|it| it.snapshot.clone()).collect();
         for claim in state.list(&"persistentvolumeclaims".into()) {
             let subject = Subject::claim(&claim.key, &claim.meta().uid);
             let record = records.entry(subject.clone()).or_insert_with(|| Record::new(subject, &settings.id));
+            // No backup runs during a restore. So one that the state does not know shows that the restore has ended.
+            let known = backups::record(state, settings, &record.subject)?.backups;
+            let has_ended = record.backup_at(request.at).is_some_and(|backup| !known.contains(backup));
+            if let Some(restore) = &mut record.restore {
+                restore.is_cancelled |= has_ended || !snapshots.contains(&restore.backup.snapshot);
+            }
             let fate = restore_claim(state, claim, record, request, &mut edits)?;
             plan.claims.extend(fate.map(|fate| (record.subject.to_string(), fate)));
         }
-    }
-    // No driver may delete a volume of the original cluster.
-    for volume in state.list(&"persistentvolumes".into()).filter(|_| request.rehearsal) {
-        edits.edit(volume, |volume| volume["spec"]["persistentVolumeReclaimPolicy"] = json!("Retain"))?;
     }
     for (subject, record) in records {
         edits.0.insert(subject.key(), Some(record.object()?));
@@ -126,6 +153,24 @@ pub(super) fn adapt(
         None => Change::Delete { key },
     };
     Ok((plan, edits.0.into_iter().map(change).collect()))
+}
+
+/// Keeps a rehearsal from changing or deleting the original's volumes, in case it reaches their servers.
+fn protect_original(state: &State, edits: &mut Edits) -> Result<(), Error> {
+    for (resource, policy) in [
+        ("persistentvolumes", "persistentVolumeReclaimPolicy"),
+        ("volumesnapshotcontents.snapshot.storage.k8s.io", "deletionPolicy"),
+    ] {
+        for stored in state.list(&resource.into()) {
+            edits.edit(stored, |object| object["spec"][policy] = json!("Retain"))?;
+        }
+    }
+    for stored in WITH_POD_SPECS.into_iter().flat_map(|resource| state.list(&resource.into())) {
+        if restore::protect_inline_volumes(&mut value_of(stored)?) {
+            edits.edit(stored, restore::protect_inline_volumes)?;
+        }
+    }
+    Ok(())
 }
 
 /// The Leases of nodes stay, because the new epoch takes its time from them. They are garbage-collected later.
@@ -155,10 +200,12 @@ fn restore_claim(
         edits.delete([stored]);
         return Ok(None);
     }
-    if previous.is_none() && claims::bound_or_lost_volume(&claim).is_none() {
+    // With `--at`, the claim's backup can be much newer than the state.
+    let own = record.backup_at(request.at).cloned();
+    if previous.is_none() && own.is_none() && claims::bound_or_lost_volume(&claim).is_none() {
         return Ok(None);
     }
-    let is_kept = previous.is_none() && !request.rehearsal && is_on_server(state, &claim);
+    let is_kept = previous.is_none() && !request.rehearsal && !request.all_claims && is_on_server(state, &claim);
     edits.edit(stored, |claim| {
         // Only its pod kept a deleted claim. Without that, a StatefulSet would replace it by an empty one.
         if let Some(metadata) = claim["metadata"].as_object_mut() {
@@ -171,9 +218,9 @@ fn restore_claim(
     if is_kept {
         return Ok(Some(ClaimFate::Kept));
     }
-    let unfinished = previous.clone().filter(|it| !it.is_cancelled).map(|it| (it.source, it.backup));
+    let unfinished = previous.clone().filter(|it| !it.is_cancelled);
     let Some((source, backup)) =
-        unfinished.or_else(|| Some((record.subject.clone(), record.backup_at(request.at)?.clone())))
+        unfinished.map(|it| (it.source, it.backup)).or_else(|| Some((record.subject.clone(), own?)))
     else {
         return Ok(Some(ClaimFate::Lost));
     };
@@ -188,11 +235,14 @@ fn restore_claim(
     Ok(Some(ClaimFate::Restored(backup)))
 }
 
-/// Whether a claim's volume is independent of the machines.
+/// Whether a claim's volume is independent of the machines. Drivers such as TopoLVM name a node in its affinity.
 fn is_on_server(state: &State, claim: &PersistentVolumeClaim) -> bool {
     let volume = claims::bound_volume(claim).and_then(|name| state.get(&Key::new("persistentvolumes", "", name)));
     volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()).is_some_and(|volume| {
-        !claims::is_local(&volume) && volume.spec.as_ref().is_some_and(|spec| spec.nfs.is_some() || spec.csi.is_some())
+        let Some(spec) = volume.spec.as_ref().filter(|_| !claims::is_local(&volume)) else { return false };
+        let terms = spec.node_affinity.iter().flat_map(|it| &it.required).flat_map(|it| &it.node_selector_terms);
+        let mut values = terms.flat_map(|it| &it.match_expressions).flatten().flat_map(|it| &it.values).flatten();
+        (spec.nfs.is_some() || spec.csi.is_some()) && !values.any(|it| state.get(&Key::new("nodes", "", it)).is_some())
     })
 }
 
