@@ -390,7 +390,7 @@ async fn measure(what: &What, how: &Measured) -> Result<bool, Error> {
         harness::ensure_image()?;
     }
     if matches!(what, What::Idle(_) | What::Numbers(_)) {
-        idle::drop_from_cache(&Cluster::binary_beside()?)?;
+        harness::fixture::drop_from_cache(&Cluster::binary_beside()?)?;
     }
     let masters = if let What::Api { masters, .. } = what { *masters } else { MASTERS };
     let cluster = cluster(masters, runtime)?;

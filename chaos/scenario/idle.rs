@@ -1,28 +1,14 @@
 //! Measures the memory of an idle cluster and the time of `barque up`.
 
-use std::fs::File;
-use std::path::Path;
 use std::time::Duration;
 
 use harness::figures::table;
 use harness::{Cluster, Error};
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::{check, resident};
 
 /// How long the cluster is left alone before it is weighed.
 const REST: Duration = Duration::from_secs(20);
-
-/// Lets the next process read the program from the disk. The kernel keeps a file that was just written in larger pieces, and
-/// counts a whole piece for a process that uses a part of it: up to 5 MB more for each agent than on a machine where the
-/// program was installed earlier.
-pub fn drop_from_cache(program: &Path) -> Result<(), Error> {
-    let file = File::open(program).map_err(Error::system("open the program"))?;
-    file.sync_all().map_err(Error::system("write the program to the disk"))?;
-    posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)
-        .map_err(std::io::Error::from)
-        .map_err(Error::system("drop the program from the page cache"))
-}
 
 /// Weighs each process.
 pub async fn measure(cluster: &Cluster) -> Result<bool, Error> {

@@ -215,7 +215,8 @@ impl Cluster {
     /// # Errors
     /// When it does not start.
     pub fn administer_in_background(&self, line: &str) -> Result<crate::fixture::Process, Error> {
-        crate::fixture::Process::start(&mut self.admin_command(line), &self.dir().join("command.log"))
+        let log = self.dir().join(format!("command-{}.log", base::random::suffix(6)));
+        crate::fixture::Process::start(&mut self.admin_command(line), &log)
     }
 
     fn admin_command(&self, line: &str) -> Command {
@@ -339,6 +340,18 @@ impl Cluster {
         let status = self.status().map_or_else(|error| error.to_string(), |status| format!("{status:#}"));
         std::fs::write(kept.join("status"), status).map_err(Error::system("keep the status"))?;
         Ok(kept)
+    }
+
+    /// How often the agents have logged that they began to lose heartbeats.
+    ///
+    /// # Errors
+    /// When a log cannot be read.
+    pub fn heartbeat_outages(&self) -> Result<usize, Error> {
+        let count = |node: &Node| {
+            let log = std::fs::read_to_string(self.dir().join(&node.name).join("log"));
+            Ok(log.map_err(Error::system("read an agent's log"))?.matches("no master accepted the heartbeat").count())
+        };
+        self.nodes()?.iter().map(count).sum()
     }
 
     /// Ids of this cluster's running containers.

@@ -80,6 +80,13 @@ pub fn restic() -> Option<PathBuf> {
     fetched_client("restic-0.18.1/bin/restic")
 }
 
+/// The library that sets the clock of one process.
+#[must_use]
+pub fn libfaketime() -> Option<PathBuf> {
+    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten();
+    folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1")).find(|library| library.exists())
+}
+
 /// kubectl on the PATH, or as `make test` has fetched it.
 #[must_use]
 pub fn kubectl() -> Option<PathBuf> {

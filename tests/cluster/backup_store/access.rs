@@ -6,6 +6,7 @@ use client::Call;
 use harness::fixture::{Access, run};
 use harness::s3::{self, Behavior};
 use identity::Credential;
+use nix::sys::signal::Signal;
 use testkit::require;
 
 use super::{CLAIM, NEEDS, Shop};
@@ -36,8 +37,11 @@ fn node_reads_and_adds_to_only_the_repository_of_its_run() {
     shop.server.proxy.set(Behavior::Hold(&["put ", "claims/", "/index/"]));
     let mut backup = shop.cluster.administer_in_background("backup now pvc/data-db-0 -n shop").unwrap();
     shop.server.proxy.await_request().unwrap();
-    let claim = shop.subject(CLAIM);
-    let name = format!("{}_shop_{CLAIM}_{}", claim["run"]["id"].as_str().unwrap(), claim["uid"].as_str().unwrap());
+    let run_name = || {
+        let claim = shop.subject(CLAIM);
+        format!("{}_shop_{CLAIM}_{}", claim["run"]["id"].as_str().unwrap(), claim["uid"].as_str().unwrap())
+    };
+    let name = run_name();
     let files = format!("/files?run={name}");
     for (node, method, path, code) in [
         (own.as_str(), "GET", format!("{files}&path={pack}"), 200),
@@ -70,6 +74,30 @@ fn node_reads_and_adds_to_only_the_repository_of_its_run() {
     shop.server.proxy.set(Behavior::Pass);
     assert!(testkit::until("the backup", || backup.ended().unwrap()).success(), "{}", backup.log());
     assert_eq!(ask(&own, "GET", &format!("{files}&path={pack}")).0, 409);
+
+    // A drill only reads.
+    shop.server.proxy.set(Behavior::Hold(&["get ", "claims/", "/data/"]));
+    let mut drill = shop.cluster.administer_in_background("backup drill pvc/data-db-0 -n shop").unwrap();
+    shop.server.proxy.await_request().unwrap();
+    let config = format!("/files?run={}&path={root}/config", run_name());
+    assert_eq!(["GET", "PUT"].map(|method| ask(&own, method, &config).0), [200, 403]);
+    shop.server.proxy.set(Behavior::IgnoreConditions);
+    assert!(testkit::until("the drill", || drill.ended().unwrap()).success(), "{}", drill.log());
+
+    // Where the server would let it overwrite, the node gets no URL.
+    assert!(shop.ok(&shop.server.enable()).contains("through the masters"));
+    shop.write("third");
+    shop.server.proxy.set(Behavior::Hold(&["put ", "claims/", "/index/"]));
+    let mut backup = shop.cluster.administer_in_background("backup now pvc/data-db-0 -n shop").unwrap();
+    shop.server.proxy.await_request().unwrap();
+    let agent = shop.cluster.nodes().unwrap().into_iter().find(|node| node.name == own).unwrap().pid;
+    shop.cluster.signal(agent, Signal::SIGSTOP).unwrap();
+    shop.server.proxy.set(Behavior::IgnoreConditions);
+    let file = format!("/files?run={}&path={pack}", run_name());
+    let answers = [ask(&own, "POST", &format!("{file}&method=PUT")).1, ask(&own, "PUT", &file).1];
+    shop.cluster.signal(agent, Signal::SIGCONT).unwrap();
+    assert_eq!(answers, ["null", "false"]);
+    assert!(testkit::until("the backup", || backup.ended().unwrap()).success(), "{}", backup.log());
 
     shop.kubectl("create clusterrolebinding developer --clusterrole=admin --user=developer");
     for path in [String::new(), format!("/files?path={pack}")] {

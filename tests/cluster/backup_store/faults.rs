@@ -1,9 +1,12 @@
 //! Stores that are full, slow, away, damaged, or without conditional writes.
 
+use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use harness::s3::{self, Behavior};
-use testkit::require;
+use nix::mount::{MntFlags, MsFlags};
+use testkit::{require, until};
 
 use super::{CLAIM, NEEDS, Shop};
 
@@ -22,6 +25,11 @@ fn failed_backup_is_reported_and_does_not_replace_the_last_good_one() {
         shop.refused("backup now pvc/data-db-0 -n shop", words);
         assert_eq!(shop.subject(CLAIM)["lastBackup"], good);
         assert_eq!(shop.finding("store-backup-failed").as_deref(), Some("warning"));
+    }
+    shop.server.proxy.set(Behavior::Refuse(&["claims/"], 403));
+    for task in ["drill", "prune"] {
+        shop.refused(&format!("backup {task} pvc/data-db-0 -n shop"), "check the credentials");
+        assert_eq!(shop.finding(&format!("store-{task}-failed")).as_deref(), Some("warning"));
     }
     shop.server.proxy.set(Behavior::Delay(&["put ", "claims/"], Duration::from_secs(2)));
     shop.back_up();
@@ -72,4 +80,43 @@ fn nodes_write_through_masters_if_the_server_has_no_conditional_writes() {
     shop.write("unsaved");
     shop.ok("restore pvc/data-db-0 -n shop");
     assert_eq!(shop.read("shop", CLAIM), "first");
+}
+
+#[test]
+fn full_disk_of_the_store_or_of_the_node_is_named() {
+    require!(s3::is_installed(), "{NEEDS}");
+    require!(testkit::precondition::is_root(), "root");
+    let shop = Shop::start(1, 1);
+    shop.kubectl("annotate pvc data-db-0 backup.barque/schedule=never");
+    let store = SmallDisk::mount(shop.server.file("store"));
+    shop.ok(&format!("backup enable {} --recovery-file {}", store.0.display(), shop.server.file("key").display()));
+    shop.back_up();
+    assert!(fs::write(store.0.join("other"), vec![1; 9 << 20]).is_err());
+    shop.write("unsaved");
+    shop.refused("backup now pvc/data-db-0 -n shop", "No space left");
+
+    shop.ok("restore pvc/data-db-0 -n shop --as copy");
+    let scratch = SmallDisk::mount(shop.cluster.dir().join("node-1/agent/volumes/scratch"));
+    shop.apply(&super::pod("copy", "copy"));
+    until("the failure", || shop.subject("copy")["failures"].to_string().contains("free up disk space"));
+    drop(scratch);
+    shop.await_pod("shop", "copy");
+    assert_eq!(shop.read("shop", "copy"), "first");
+}
+
+/// A file system of 8 MiB.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn mount(path: PathBuf) -> Self {
+        fs::create_dir_all(&path).unwrap();
+        nix::mount::mount(Some("small"), &path, Some("tmpfs"), MsFlags::empty(), Some("size=8m")).unwrap();
+        Self(path)
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = nix::mount::umount2(&self.0, MntFlags::MNT_DETACH);
+    }
 }

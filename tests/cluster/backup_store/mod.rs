@@ -1,8 +1,12 @@
 //! Backups to a store, and restores from it. Pods are simulated, so volumes are directories that tests write to.
 
 mod access;
+mod clocks;
+mod csi;
+mod driver;
 mod faults;
 mod https;
+mod interruptions;
 mod restores;
 mod setup;
 mod site;
@@ -75,9 +79,7 @@ impl Shop {
 
     /// Creates a pod without a controller that has the name of its claim.
     fn mount(&self, claim: &str) {
-        self.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": claim}, "spec": {
-            "containers": [{"name": "main", "image": "any"}],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]}}));
+        self.apply(&pod(claim, claim));
         self.await_pod("shop", claim);
     }
 
@@ -107,9 +109,7 @@ impl Shop {
     #[track_caller]
     fn back_up(&self) -> String {
         self.ok("backup now pvc/data-db-0 -n shop");
-        let now = base::clock::now();
-        until("the next second", || base::clock::now().as_second() > now.as_second());
-        format!("{now:.0}")
+        past_second()
     }
 
     fn subject(&self, name: &str) -> Value {
@@ -129,4 +129,17 @@ impl Shop {
             self.cluster.administer(&format!("why {object} -n shop")).unwrap_or_else(|error| error.to_string());
         answer.split_whitespace().collect::<Vec<_>>().join(" ")
     }
+}
+
+fn pod(name: &str, claim: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
+        "containers": [{"name": "main", "image": "any"}],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]}})
+}
+
+/// Returns the current second when it has ended.
+fn past_second() -> String {
+    let now = base::clock::now();
+    until("the next second", || base::clock::now().as_second() > now.as_second());
+    format!("{now:.0}")
 }

@@ -117,6 +117,9 @@ fn namespace_is_restored_beside_the_original_and_after_its_deletion() {
     shop.kubectl("rollout status deployment/web --timeout=60s");
 
     shop.refused("restore namespace/shop-test --as third", "--without-data");
+    assert!(shop.ok("restore namespace/shop-test --as third --without-data").contains("EMPTY"));
+    shop.await_pod("third", "db-0");
+    assert_eq!(shop.volume("third", CLAIM).read_dir().unwrap().count(), 0);
 
     // A claim that waits for its pod keeps the backup that was chosen for it.
     shop.write("corrupted");

@@ -28,6 +28,11 @@ fn one_command_backs_up_and_drills_everything_and_restic_reads_it() {
         "{listed}"
     );
     assert_eq!(shop.finding("store-backup-live").as_deref(), Some("info"));
+    let status = until("a content status", || shop.cluster.administer("status --check").map_err(|it| it.to_string()));
+    assert!(
+        status.lines().any(|line| line.starts_with("shop/data-db-0") && line.matches(" ago").count() == 2),
+        "{status}"
+    );
 
     let metrics = shop.kubectl("get --raw /metrics");
     let names = |text: &str, before: &str| -> BTreeSet<String> {
@@ -36,6 +41,12 @@ fn one_command_backs_up_and_drills_everything_and_restic_reads_it() {
     };
     assert_eq!(names(&metrics, "# TYPE "), names(include_str!("../../../docs/metrics.md"), "| `"));
     assert!(metrics.contains(r#"barque_backup_store_live{namespace="shop",persistentvolumeclaim="data-db-0"} 1"#));
+    let (claim, now) = (r#"{namespace="shop",persistentvolumeclaim="data-db-0"} "#, base::clock::now().as_second());
+    for (name, range) in [("last_backup", now - 600..=now), ("last_drill", now - 600..=now), ("restore", 1..=600)] {
+        let value =
+            metrics.lines().find_map(|it| it.strip_prefix(&format!("barque_backup_store_{name}_seconds{claim}")));
+        assert!(range.contains(&value.unwrap().parse().unwrap()), "{name}: {value:?}");
+    }
     let page = |more: &str| shop.kubectl(&format!("get --raw /barque/ui/page?page=backups{more}"));
     assert!(page("").contains(CLAIM) && page("").contains("Restore time"));
     let foreign = page(" --as stranger");
@@ -49,6 +60,9 @@ fn one_command_backs_up_and_drills_everything_and_restic_reads_it() {
     let script = format!("PATH=$PATH:{}\n{script}", bin.display());
     run(Command::new("bash").args(["-ec", &script]).current_dir(shop.server.file(""))).unwrap();
     assert_eq!(fs::read_to_string(shop.server.file("restored/data/rows")).unwrap(), "first");
+    let script = script.replace("path=claims/", "path=state #");
+    run(Command::new("bash").args(["-ec", &script]).current_dir(shop.server.file(""))).unwrap();
+    assert!(["state.backup", "keys.json"].iter().all(|name| shop.server.file("restored/data").join(name).is_file()));
 
     let exposed = Command::new("grep").args(["-rlF", "first-s3-secret"]).arg(shop.cluster.dir()).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&exposed.stdout), "", "files with the credentials");

@@ -12,14 +12,14 @@ use testkit::{require, until};
 use super::{BARQUE, CLAIM, NEEDS, Shop};
 use crate::deployed::{Place, Running, free_ports, kubectl};
 
-fn restore(place: &Place, recovery: &Path, flags: &[&str]) -> Result<String, String> {
+pub fn restore(place: &Place, recovery: &Path, flags: &[&str]) -> Result<String, String> {
     let mut command = Command::new(BARQUE);
     command.args(["master", "restore", "--config", place.arguments()[2], "--recovery-file"]).arg(recovery);
     run(command.args(flags)).map_err(|error| error.to_string())
 }
 
 /// Starts a restored master and a new node, and returns them with the rows of the claim, once its pod runs.
-fn start(place: &Place, kubeconfig: &Path) -> ([Running; 2], String) {
+pub fn start(place: &Place, kubeconfig: &Path) -> ([Running; 2], String) {
     let master = place.start_ready();
     place.kubeconfig(kubeconfig, &[&place.api]);
     let [dir, token, config, log] = ["node", "token", "json", "node-log"].map(|name| place.dir.with_extension(name));
@@ -35,7 +35,7 @@ fn start(place: &Place, kubeconfig: &Path) -> ([Running; 2], String) {
     ([master, node], fs::read_to_string(dir.join("agent/volumes").join(volume).join("data/rows")).unwrap())
 }
 
-fn administer(kubeconfig: &Path, line: &str) -> Result<String, harness::Error> {
+pub fn administer(kubeconfig: &Path, line: &str) -> Result<String, harness::Error> {
     run(Command::new(BARQUE).args(line.split(' ')).arg("--kubeconfig").arg(kubeconfig))
 }
 
@@ -111,4 +111,41 @@ fn restore_of_only_the_state_keeps_the_newer_data_of_surviving_nodes() {
     shop.back_up();
     assert_eq!(shop.read("shop", CLAIM), "unsaved");
     assert_eq!(shop.subject(CLAIM)["backups"], 2);
+}
+
+#[test]
+fn earlier_state_is_restored_with_the_newest_claims_if_the_last_one_is_damaged() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let (shop, folder) = (Shop::protected(1, 1), tempfile::tempdir().unwrap());
+    let (recovery, place) = (shop.server.file("recovery.json"), Place::make(folder.path(), "new", "127.0.0.2", None));
+    shop.apply(&json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "late"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}}}));
+    // In this state, one claim has no volume yet, and the other is being restored.
+    shop.mount(CLAIM);
+    let mut command = shop.cluster.administer_in_background("restore pvc/data-db-0 -n shop").unwrap();
+    until("the restore", || shop.subject(CLAIM)["restore"].is_object());
+    shop.ok("backup now state");
+    shop.server.proxy.set(s3::Behavior::Refuse(&["put ", "state/"], 403));
+    shop.ok("restore pvc/data-db-0 -n shop --cancel");
+    until("the end of the command", || command.ended().unwrap());
+    shop.mount("late");
+    shop.write("second");
+    for claim in ["late", CLAIM] {
+        shop.refused(&format!("backup now pvc/{claim} -n shop"), "check the credentials");
+    }
+    let at = super::past_second();
+    shop.server.proxy.set(s3::Behavior::Pass);
+    shop.ok("backup now state");
+    let intact = shop.server.paths(&["state/", "/data/"]).unwrap();
+    shop.ok("backup now state");
+    shop.cluster.barque(&["down"]).unwrap();
+    for pack in shop.server.paths(&["state/", "/data/"]).unwrap().iter().filter(|pack| !intact.contains(pack)) {
+        shop.server.request("DELETE", pack, &[]).unwrap();
+    }
+
+    let refusal = restore(&place, &recovery, &[]).unwrap_err();
+    assert!(refusal.contains("is missing") && refusal.contains("pass --at"), "{refusal}");
+    let plan = restore(&place, &recovery, &["--at", &at, "-o", "json"]).unwrap();
+    assert!(plan.contains(r#""shop/late":{"restored""#), "{plan}");
+    assert_eq!(start(&place, &folder.path().join("kubeconfig")).1, "second");
 }

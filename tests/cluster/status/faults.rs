@@ -166,14 +166,9 @@ fn status_reports_unsaved_keys_dead_masters_quorum_loss_and_split_restores() {
     }
 }
 
-fn libfaketime() -> Option<PathBuf> {
-    let folders = std::fs::read_dir("/usr/lib").ok()?.flatten();
-    folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1")).find(|library| library.exists())
-}
-
 #[test]
 fn status_reports_a_wrong_clock_and_the_invalid_ca_it_created() {
-    require!(let Some(library) = libfaketime(), "libfaketime, which `make test` installs");
+    require!(let Some(library) = testkit::precondition::libfaketime(), "libfaketime, which `make test` installs");
     let folder = tempfile::tempdir().unwrap();
     let (place, kubeconfig) = (Place::make(folder.path(), "m", "127.0.0.1", None), folder.path().join("kubeconfig"));
     let start_ahead = |offset: &str| {

@@ -38,7 +38,7 @@ impl S3Server {
         let dir =
             tempfile::Builder::new().prefix("barque-s3-").tempdir().map_err(Error::system("create a directory"))?;
         let ports = base::ports::for_process().map_err(|error| Error::Answer(error.to_string()))?;
-        let server = Self { proxy: Proxy::start(ports[0])?, process: launch(dir.path(), ports)?, ports, dir };
+        let server = Self { proxy: Proxy::start(ports[0], ports[6])?, process: launch(dir.path(), ports)?, ports, dir };
         server.await_ready().map(|()| server)
     }
 

@@ -19,6 +19,8 @@ pub enum Behavior {
     Hold(&'static [&'static str]),
     /// They pass after this time.
     Delay(&'static [&'static str], Duration),
+    /// A conditional write replaces an object, as on a server that ignores `If-None-Match`.
+    IgnoreConditions,
 }
 
 #[derive(Default)]
@@ -35,7 +37,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub(super) fn start(server: u16) -> Result<Self, Error> {
+    /// `filer` is the server's internal port for its files.
+    pub(super) fn start(server: u16, filer: u16) -> Result<Self, Error> {
         let listener = TcpListener::bind("127.0.0.1:0").map_err(Error::system("listen"))?;
         let proxy =
             Self { port: listener.local_addr().map_err(Error::system("listen"))?.port(), shared: Arc::default() };
@@ -43,7 +46,7 @@ impl Proxy {
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let shared = Arc::clone(&shared);
-                std::thread::spawn(move || shared.serve(&client, server));
+                std::thread::spawn(move || shared.serve(&client, server, filer));
             }
         });
         Ok(proxy)
@@ -75,7 +78,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn serve(&self, mut client: &TcpStream, server: u16) -> io::Result<()> {
+    fn serve(&self, mut client: &TcpStream, server: u16, filer: u16) -> io::Result<()> {
         let (mut request, mut head) = (BufReader::new(client), String::new());
         while request.read_line(&mut head)? > 2 {}
         let (lower, mut state) = (head.to_lowercase(), self.lock());
@@ -99,6 +102,13 @@ impl Shared {
                 {
                     self.lock().1 = true;
                     drop(self.changed.wait_timeout_while(self.lock(), delay, |state| state.0 == other));
+                }
+                // The header is signed, so the object is removed instead.
+                if other == Behavior::IgnoreConditions && lower.contains("\nif-none-match:") {
+                    let mut filer = TcpStream::connect(("127.0.0.1", filer))?;
+                    let path = head.split([' ', '?']).nth(1).unwrap_or_default();
+                    write!(filer, "DELETE /buckets{path} HTTP/1.0\r\n\r\n")?;
+                    io::copy(&mut filer, &mut io::sink())?;
                 }
                 let server = TcpStream::connect(("127.0.0.1", server))?;
                 server.set_nodelay(true).and(client.set_nodelay(true))?;

@@ -10,6 +10,7 @@ from harness.lab import Lab
 from harness.machine import Machine
 from harness.process import host, until
 
+from .install import interrupt
 from .replacement import manual
 
 POSTGRES = "barque-test/postgres:1"
@@ -78,6 +79,8 @@ def test_recovery_file_brings_back_database_and_ingress_on_new_machines(lab: Lab
         new = with_images(lab.fresh(3))
         new[0].write("/root/recovery.json", recovery, "600")
         init, join, resume = manual("backups.md", "Restore the whole cluster").splitlines()
+        for step in "Downloading the cluster", "Restoring the cluster":
+            interrupt(new[0], "barque init --restore /root/recovery.json", step, "KILL")
         started = time.monotonic()
         token = join_command(new[0].out(f"cd /root; {init}")).split()[-1]
         for machine in new[1:]:

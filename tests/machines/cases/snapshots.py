@@ -1,15 +1,31 @@
-"""Backups from device-mapper snapshots, which need the guest's kernel."""
+"""Backups from device-mapper snapshots and from NFS, which need the guest's kernel."""
 
+import contextlib
 import itertools
 import json
+from collections.abc import Iterator
 
 from harness import manifests, s3
+from harness.cluster import Cluster
 from harness.lab import Lab
 from harness.process import until
 
 # `z` never has more lines than `a`, nor two fewer. A backup reads `a` first, then `large`, then `z`.
 WRITER = """cd /data; head -c 8000000 /dev/urandom >large; sync; exec 3>>a 4>>z
 while :; do read now _ </proc/uptime; echo $now >&3; sync a; echo >&4; sync z; usleep 50000; done"""
+
+
+@contextlib.contextmanager
+def store(lab: Lab, cluster: Cluster) -> Iterator[None]:
+    """Enables backups to a new server."""
+    with s3.server(lab.site.network) as url:
+        cluster.admin.write("/root/s3.env", s3.CREDENTIALS)
+        flags = f"--endpoint {url} --credentials /root/s3.env --recovery-file /root/{cluster.namespace}.json"
+        cluster.admin.run(f"barque backup enable s3://backups/{cluster.namespace} {flags}")
+        try:
+            yield
+        finally:
+            cluster.admin.run("barque backup disable")
 
 
 def test_backup_is_of_one_instant_and_leaves_no_device(lab: Lab) -> None:
@@ -35,10 +51,7 @@ def test_backup_is_of_one_instant_and_leaves_no_device(lab: Lab) -> None:
             f"annotate --overwrite pod data post.backup.barque/timeout=3m post.backup.barque/command='{command}'"
         )
 
-    with s3.server(lab.site.network) as url:
-        cluster.admin.write("/root/s3.env", s3.CREDENTIALS)
-        flags = f"--endpoint {url} --credentials /root/s3.env --recovery-file /root/recovery.json"
-        cluster.admin.run(f"barque backup enable s3://backups/prod {flags}")
+    with store(lab, cluster):
         until("the writer", lambda: cluster.exec("data", "test -s /data/z"))
         written = int(cluster.exec("data", "wc -l </data/z").stdout)
         result = json.loads(cluster.admin.out(f"barque backup now {target} -o json"))
@@ -77,3 +90,52 @@ def test_backup_is_of_one_instant_and_leaves_no_device(lab: Lab) -> None:
     await_devices()
     cluster.start(manifests.pod_with_claim("data", node=guest.name))
     assert cluster.exec("data", "wc -c </data/more").stdout.strip() == "30000000"
+
+
+def test_backup_yields_to_a_volume_snapshot(lab: Lab) -> None:
+    cluster, guest = lab.pair(), lab.guest()
+    claim, pod = manifests.claim("data"), manifests.pod_with_claim("data", node=guest.name)
+    claim["metadata"]["annotations"] = {"backup.barque/schedule": "never"}
+    cluster.apply(claim)
+    cluster.start(pod)
+    # Holes are read like zeros, so this backup would take hours.
+    cluster.exec("data", "truncate -s 1000G /data/holes")
+    with store(lab, cluster):
+        command = f"barque backup now pvc/data -n {cluster.namespace}"
+        cluster.admin.run(f"systemd-run sh -c '{command} >/root/yielded 2>&1'")
+        until("the backup", lambda: guest.succeeds("grep -q /scratch/ /proc/mounts"))
+        snapshot = {"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot", "metadata": {"name": "data"}}
+        cluster.apply(snapshot | {"spec": {"source": {"persistentVolumeClaimName": "data"}}})
+        until("the snapshot to wait", lambda: "is in use" in json.dumps(cluster.get("volumesnapshot data")))
+        cluster.kubectl("delete pod data")
+        cluster.start(pod)
+        assert cluster.get("volumesnapshot data")["status"]["readyToUse"]
+        assert "stopped for a VolumeSnapshot" in cluster.admin.out("cat /root/yielded")
+
+
+def test_private_files_on_nfs_with_root_squash_are_restored(lab: Lab) -> None:
+    cluster, guest = lab.pair(), lab.guest()
+    guest.write("/etc/exports", "/srv/private 127.0.0.1(rw,root_squash,no_subtree_check,fsid=0)\n")
+    guest.run("""mkdir -p /srv/private/db; cd /srv/private; echo saved >db/rows; chmod -R go= db; chown -R 999:998 db
+        systemctl start nfs-server; exportfs -r""")
+    spec = {
+        "capacity": {"storage": "1Gi"},
+        "accessModes": ["ReadWriteOnce"],
+        "nfs": {"server": "127.0.0.1", "path": "/"},
+    }
+    volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": cluster.namespace}, "spec": spec}
+    claim = manifests.claim("files", storageClassName="", volumeName=cluster.namespace)
+    claim["metadata"]["annotations"] = {"backup.barque/schedule": "never"}
+    cluster.apply(volume, claim)
+    cluster.start(manifests.pod_with_claim("files", node=guest.name))
+    assert "denied" in cluster.exec("files", "cat /data/db/rows", check=False).stderr, "root is not squashed"
+    with store(lab, cluster):
+        target = f"pvc/files -n {cluster.namespace}"
+        assert "live files" in cluster.admin.out(f"barque backup now {target}")
+        cluster.admin.run(f"barque restore {target} --as copy")
+        cluster.start(manifests.pod_with_claim("copy", node=cluster.admin.name))
+    restored = cluster.exec("copy", "cd /data/db; cat rows; stat -c %u:%g:%a . rows").stdout.split()
+    assert restored == ["saved", "999:998:700", "999:998:600"], restored
+    cluster.kubectl("delete pod files")
+    cluster.kubectl(f"delete pv {cluster.namespace} --wait=false")
+    guest.run("systemctl stop nfs-server")

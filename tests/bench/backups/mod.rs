@@ -1,6 +1,8 @@
 //! The time and memory of backups and restores, beside `restic` on the same files and the same server.
 //!
-//! It runs the job process of agents with the store's credentials. On a node, each pack also takes a request to a master.
+//! It runs the job process of agents with the store's credentials. [`cluster`] adds one backup by a real agent.
+
+mod cluster;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -16,6 +18,8 @@ use harness::figures::{Samples, table};
 use harness::fixture::run;
 use harness::s3::{S3Server, STORE};
 use harness::{Cluster, Error};
+use nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
+use nix::fcntl::posix_fadvise;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 
@@ -34,7 +38,7 @@ pub struct Backups {
     /// Rounds, in which the two programs alternate
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Measure only Barque
+    /// Measure only Barque's first backup and its restore
     #[arg(long)]
     alone: bool,
 }
@@ -70,22 +74,20 @@ impl Cost {
     }
 }
 
-/// Prints the table.
+/// Prints the tables.
 pub fn measure(options: &Backups) -> Result<(), Error> {
-    let mut rows = Vec::new();
     for (name, count, size) in [
         (format!("{} GiB", options.gib), (options.gib << 30) / LARGE_FILE, LARGE_FILE),
         (format!("{} small files", options.files), options.files, SMALL_FILE),
     ] {
         if count > 0 {
-            rows.extend(compare(options, &name, count, size)?);
+            compare(options, &name, count, size)?;
         }
     }
-    println!("{}", table(&["median time, peak memory", "Barque", "restic", "ratio"], &rows));
     Ok(())
 }
 
-fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<Vec<Vec<String>>, Error> {
+fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<(), Error> {
     let (server, mut random) = (S3Server::start()?, SmallRng::seed_from_u64(1));
     let (dir, source) = (server.file(""), server.file("source"));
     // Half of each block is random, so the files compress to about half.
@@ -110,6 +112,7 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<V
         // Nothing is deleted between rounds: ext4 is slow to reuse inodes that were just freed.
         let [own, other] = ["barque", "restic"].map(|program| dir.join(format!("{program}-{round}")));
         fs::create_dir(&own).map_err(Error::system("create a directory"))?;
+        drop_files_from_cache(&source)?;
         first = job(&server, round, back_up(None), &mut backup[0])?;
         let (snapshot, target) = (first.snapshot.clone(), Some(Data::Directory(own.clone())));
         job(&server, round, Operation::Restore { snapshot, target }, &mut restore[0])?;
@@ -117,10 +120,21 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<V
         if !options.alone {
             let restic = || server.restic(&format!("restic-{round}"), "word");
             run(restic().arg("init"))?;
+            drop_files_from_cache(&source)?;
             backup[1].add(restic().arg("backup").arg(&source), &dir, "")?;
             restore[1].add(restic().args(["restore", "latest", "--target"]).arg(other), &dir, "")?;
         }
         eprintln!("{name}: round {round} of {} is done; the backup took {}", options.rounds, backup[0].text());
+    }
+    let row = |what: &str, [own, other]: &[Cost; 2]| {
+        let ratio = own.times.quantile(0.5) / other.times.quantile(0.5);
+        let beside = if options.alone { Default::default() } else { [other.text(), format!("{ratio:.2}")] };
+        [[format!("{name}: {what}"), own.text()], beside].concat()
+    };
+    let rows = [row("first backup", &backup), row("restore", &restore)];
+    println!("{}", table(&["median time, peak memory", "Barque", "restic", "ratio"], &rows));
+    if options.alone {
+        return Ok(());
     }
     let changed = match size {
         LARGE_FILE => (0..count).try_for_each(|number| write(number, size / 3, size / 100)),
@@ -128,14 +142,18 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<V
     };
     changed.map_err(Error::system("change the files"))?;
     let second = job(&server, options.rounds, back_up(Some(first.snapshot)), &mut Cost::default())?;
-    let row = |what: &str, [own, other]: &[Cost; 2]| {
-        let ratio = own.times.quantile(0.5) / other.times.quantile(0.5);
-        let beside = if options.alone { Default::default() } else { [other.text(), format!("{ratio:.2}")] };
-        [[format!("{name}: {what}"), own.text()], beside].concat()
-    };
-    let part = format!("{:.1} % of the first", 100.0 * second.uploaded as f64 / first.uploaded as f64);
-    let upload = vec![format!("{name}: upload after 1 % changed"), part, String::new(), String::new()];
-    Ok(vec![row("first backup", &backup), row("restore", &restore), upload])
+    let percent = 100.0 * second.uploaded as f64 / first.uploaded as f64;
+    println!("After 1 % has changed, a backup uploads {percent:.2} % as much as the first.\n");
+    cluster::measure(&server, &source)
+}
+
+/// A snapshot is always read from the disk. And the first program must not fill the cache for the second.
+fn drop_files_from_cache(source: &Path) -> Result<(), Error> {
+    nix::unistd::sync();
+    let evict = |file: fs::DirEntry| Ok(posix_fadvise(File::open(file.path())?, 0, 0, POSIX_FADV_DONTNEED)?);
+    let evict_all = |folder: fs::DirEntry| fs::read_dir(folder.path())?.try_for_each(|file| evict(file?));
+    let result = fs::read_dir(source).and_then(|mut folders| folders.try_for_each(|folder| evict_all(folder?)));
+    result.map_err(Error::system("drop the files from the page cache"))
 }
 
 fn job(server: &S3Server, generation: u32, operation: Operation, cost: &mut Cost) -> Result<Output, Error> {
