@@ -35,7 +35,7 @@ export BARQUE_RELEASED
 endif
 
 .PHONY: up down env build images reference test lint check stress fuzz simulate chaos bench differential
-.PHONY: package test-docker test-package test-machines test-stories fields
+.PHONY: package test-docker test-package test-machines test-drbd test-stories fields
 # The targets that install tools would compete for the lock of apt.
 .NOTPARALLEL:
 
@@ -118,14 +118,14 @@ fuzz: tools-build
 
 # Masters under virtual time and seeded faults: see docs/simulator.md. SCOPE=control adds the control plane to the log, MINUTES=60 searches
 # for longer, OPTIMIZED=1 faster after a longer build, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks
-# that planted bugs are found. SCOPE=probes runs the probes between nodes instead, and SCOPE=backups the runs of backups.
+# that planted bugs are found. SCOPE=probes, backups or replicas runs that protocol instead.
 SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator \
 	$(if $(OPTIMIZED),--config chaos/simulator/optimized.toml)
 REPLAY := $(or $(SEED),$(abspath $(PLAN)))
 simulate: tools-build
 ifdef PLANTED
 	$(IN_TREE) chaos/simulator/planted.sh '$(filter-out 1,$(PLANTED))' $(SIMULATOR)
-else ifneq ($(filter probes backups,$(SCOPE)),)
+else ifneq ($(filter probes backups replicas,$(SCOPE)),)
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator $(SCOPE) $(if $(SEED),--from $(SEED) --seeds 1)
 else
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator \
@@ -187,6 +187,10 @@ test-package: tools-build tools-package tools-test-package
 # The package on Debian 13 machines, as root: installation, restarts, reboots, power cuts, upgrades. CASES="reboot leave" selects.
 test-machines: tools-build tools-package tools-test-machines
 	@$(WITH_PACKAGES) tests/machines/run.py --cases '$(CASES)' "$$packages"/barque_*.deb
+
+# The scenarios of the simulator's model of DRBD on two guests with a real kernel, as root. CASES="paused" selects.
+test-drbd: tools-test-machines
+	tests/machines/drbd.py $(CASES)
 
 # Grades `barque why` on failures from public reports, as root. STORIES="claim- probe-" selects.
 test-stories: build tools-test-stories

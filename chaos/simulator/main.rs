@@ -22,6 +22,7 @@ mod outcome;
 mod plan;
 mod probes;
 mod properties;
+mod replicas;
 mod rollback;
 mod run;
 mod search;
@@ -113,6 +114,18 @@ enum Command {
         #[arg(long, default_value_t = 10_000)]
         seeds: u64,
     },
+    /// Run seeds of the protocol of replicated volumes
+    Replicas {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// How many seeds to run; a single one prints its trace
+        #[arg(long, default_value_t = 20_000)]
+        seeds: u64,
+        /// Plant a bug, which the seeds should find
+        #[arg(long)]
+        plant: Option<replicas::Bug>,
+    },
     #[command(hide = true)]
     Child { trace: Detail },
 }
@@ -136,6 +149,7 @@ fn main() -> ExitCode {
             Ok(probes::search(from.unwrap_or_else(|| base::random::below(1 << 30) as u64), seeds))
         }
         Command::Backups { from, seeds } => Ok(backups::search(from, seeds)),
+        Command::Replicas { from, seeds, plant } => Ok(replicas::search(from, seeds, plant)),
         Command::Child { trace } => child::serve(trace).map(|()| true),
     };
     match passed {

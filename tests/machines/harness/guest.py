@@ -28,7 +28,7 @@ for module in {modules}; do /busybox insmod /$module.ko; done
 /busybox mount -t ext4 /dev/vda /disk
 [ -e /disk/root/.ssh/authorized_keys ] || /busybox cp -af /files/. /disk/
 /busybox mount -o move /dev /disk/dev
-exec /busybox switch_root /disk /sbin/init
+exec /busybox switch_root /disk {program}
 """
 # Runs a program of the shared root, with the cache at /mnt and in a cgroup.
 CHROOT = """tree=$1 cache=$2 cgroup=$3; shift 3
@@ -56,6 +56,8 @@ def _base_disk() -> Path:
 
 
 class Guest(Machine):
+    program = "/sbin/init"
+
     def create(self) -> None:
         if platform.machine() != "x86_64":
             raise Failure("the guest needs an x86-64 host")
@@ -79,7 +81,8 @@ class Guest(Machine):
         for name in MODULES:
             (tree / f"{name}.ko").write_bytes(lzma.decompress(modules[f"{name}.ko.xz"].read_bytes()))
         init = tree / "init"
-        init.write_text(INIT.format(modules=" ".join(MODULES), address=self.address, gateway=self.network.gateway))
+        names, gateway = " ".join(MODULES), self.network.gateway
+        init.write_text(INIT.format(modules=names, address=self.address, gateway=gateway, program=self.program))
         init.chmod(0o755)
         host("sh", "-ec", 'cd "$1"; find . | "$2" cpio -o -H newc >../initramfs', "sh", tree, busybox)
         shutil.rmtree(tree)
@@ -134,3 +137,14 @@ class Guest(Machine):
         # Under emulation, needrestart's scan after apt is slow.
         environment = *ENVIRONMENT, "NEEDRESTART_SUSPEND=1"
         return [*self._ssh(), self.address, shlex.join(["env", "-i", *environment, "bash", "-c", script])]
+
+
+class BareGuest(Guest):
+    """Runs only sshd, and so boots in less than a minute."""
+
+    program = """/bin/sh -ec 'mount -t proc proc /proc; mount -t sysfs sysfs /sys; mount -t tmpfs tmpfs /run
+        mkdir /run/sshd /run/lock; ln -s /proc/self/fd/0 /dev/stdin; exec /usr/sbin/sshd -D -o UsePAM=no'"""
+    readiness_probe = "echo ready"
+
+    def load_image(self) -> None:
+        """It has no Docker."""

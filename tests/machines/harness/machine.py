@@ -21,6 +21,8 @@ MASKED = (
 
 
 class Machine(ABC):
+    readiness_probe = "systemctl is-active docker"
+
     def __init__(self, network: Network, name: str, number: int, directory: Path) -> None:
         self.network = network
         self.name = name
@@ -92,7 +94,7 @@ class Machine(ABC):
             self.cgroup.mkdir(parents=True)
             self._start()
             until(f"{self.name} to start (see {self.console})", self.is_on, every=0.05)
-        until(f"{self.name} to boot", lambda: not self.is_on() or self.out("systemctl is-active docker"), timeout=900)
+        until(f"{self.name} to boot", lambda: not self.is_on() or self.out(self.readiness_probe), timeout=900)
         if not self.is_on():
             raise Failure(f"{self.name} failed to boot:\n{self.console.read_text(errors='replace')[-2000:]}")
 

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TypeVar
 
 from . import root
-from .guest import Guest
+from .guest import BareGuest, Guest
 from .machine import Machine
 from .namespaces import NamespaceMachine
 from .network import Network
@@ -37,12 +37,14 @@ class Site:
         self.network = Network(name)
 
     def machine(self, name: str) -> Machine:
-        """Returns `m0`…`m9` (192.168.50.10…19), `guest` (.20), `guest1` or `guest2`, whether it exists or not."""
+        """Returns `m0`…`m9` (192.168.50.10…19), `guest` (.20), `guest1`, `guest2`, `bare1` or `bare2`, whether it exists or not."""
         if re.fullmatch(r"m[0-9]", name):
             return NamespaceMachine(self.network, name, 10 + int(name[1]), self.directory / name)
         if re.fullmatch(r"guest[12]?", name):
             return Guest(self.network, name, 20 + int(name[5:] or 0), self.directory / name)
-        raise Failure(f"invalid machine {name!r}: use m0 to m9, guest, guest1 or guest2")
+        if re.fullmatch(r"bare[12]", name):
+            return BareGuest(self.network, name, 22 + int(name[4]), self.directory / name)
+        raise Failure(f"invalid machine {name!r}: use m0 to m9, guest, guest1, guest2, bare1 or bare2")
 
     def machines(self) -> list[Machine]:
         return [self.machine(path.name) for path in sorted(self.directory.glob("*")) if path.is_dir()]

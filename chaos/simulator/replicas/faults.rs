@@ -1,0 +1,190 @@
+//! The faults of a seed. Each seed has its own rate and kinds, so that rare faults coincide.
+//!
+//! A rollback of a disk is not always noticed, so it is injected only where it is: see [`World::roll_back`].
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use replica_model::Phase;
+
+use super::Bug;
+use super::machine::{Machine, Power};
+use super::world::{MASTERS, NODES, World};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    PowerCut,
+    SitePowerCut,
+    Shutdown,
+    Pause,
+    AgentDies,
+    LinkIsCut,
+    NodeIsCutOff,
+    ConnectionIsReset,
+    DiskFails,
+    FilesAreDeleted,
+    DiskIsRolledBack,
+    QuorumIsLost,
+    LeaderClockJumps,
+    MastersAreRestored,
+    LossIsAccepted,
+}
+
+use Fault::*;
+
+const ALL: [Fault; 15] = [
+    PowerCut,
+    SitePowerCut,
+    Shutdown,
+    Pause,
+    AgentDies,
+    LinkIsCut,
+    NodeIsCutOff,
+    ConnectionIsReset,
+    DiskFails,
+    FilesAreDeleted,
+    DiskIsRolledBack,
+    QuorumIsLost,
+    LeaderClockJumps,
+    MastersAreRestored,
+    LossIsAccepted,
+];
+
+#[derive(Default)]
+pub struct Faults {
+    pub lacks_quorum: bool,
+    kinds: Vec<Fault>,
+    /// The mean ticks between two faults.
+    interval: u32,
+    is_cut: [[bool; MASTERS + 1]; MASTERS + 1],
+    /// A secondary whose primary was rolled back, until it has taken over. It neither crashes nor loses its disk.
+    sole_copy: Option<usize>,
+    /// Whether a disk was damaged since the volume last had two intact replicas.
+    has_damage: bool,
+}
+
+impl Faults {
+    pub fn new(random: &mut SmallRng) -> Self {
+        let mut kinds: Vec<Fault> = ALL.into_iter().filter(|_| random.random()).collect();
+        // Together they can erase every trace of the newest record.
+        let omitted = if random.random() { DiskIsRolledBack } else { MastersAreRestored };
+        kinds.retain(|kind| *kind != omitted);
+        Self { kinds, interval: random.random_range(5..80), ..Self::default() }
+    }
+
+    pub fn has_link(&self, one: usize, other: usize) -> bool {
+        !self.is_cut[one][other] && !self.is_cut[other][one]
+    }
+}
+
+impl World {
+    pub fn disturb(&mut self) {
+        let (node, [primary, _]) = (self.random.random_range(0..NODES.len()), self.replicas());
+        self.faults.sole_copy.take_if(|node| *node == primary);
+        self.faults.has_damage &= !self.is_redundant();
+        if self.random.random_ratio(3, self.faults.interval) {
+            self.repair(node);
+        } else if self.random.random_ratio(1, 50) {
+            let machine = &mut self.machines[node];
+            machine.snapshot = Some((machine.files.clone(), machine.device.disk.clone()));
+        } else if self.random.random_ratio(1, self.faults.interval)
+            && let Some(&fault) = self.faults.kinds.choose(&mut self.random)
+            && self.inject(fault, node).is_some()
+        {
+            self.faults.has_damage |= matches!(fault, DiskFails | FilesAreDeleted | DiskIsRolledBack);
+            self.trace(format_args!("FAULT {fault:?} {}", NODES[node]));
+        }
+    }
+
+    pub fn heal(&mut self) {
+        self.trace(format_args!("HEALED"));
+        (0..NODES.len()).for_each(|node| self.repair(node));
+    }
+
+    /// Chooses a remaining copy, as an administrator would; `None` unless a disk was damaged without an intact peer.
+    pub fn accept_loss(&mut self) -> Option<()> {
+        let ([primary, secondary], record) = (self.replicas().map(|node| &self.machines[node]), &self.record);
+        let is_primary_lost =
+            !primary.files.has_data && !primary.device.is_attached || primary.files.pairing < record.last_synced;
+        let have_both_crashed =
+            record.phase.pairing().is_some() && record.primary.has_crashed && record.secondary.has_crashed;
+        let is_damaged = !secondary.files.has_data || secondary.device.status().is_some_and(|it| it.has_new_generation);
+        let is_stuck = is_primary_lost && !record.expects_takeover() || have_both_crashed && is_damaged;
+        let node = self.replicas()[usize::from(is_primary_lost && secondary.files.has_data)];
+        (is_stuck && self.faults.has_damage).then_some(())?;
+        // Without any copy, the administrator supplies one.
+        self.machines[node].files.has_data = true;
+        self.adopt(node)
+    }
+
+    /// Gives up the writes that this node lacks, and no others.
+    fn adopt(&mut self, node: usize) -> Option<()> {
+        self.commit(self.record.with_accepted_loss(self.epoch, NODES[node])?);
+        let kept = self.machines[node].device.disk.durable;
+        self.acknowledged = std::array::from_fn(|block| self.acknowledged[block].min(kept[block]));
+        self.accepted_losses += 1;
+        Some(())
+    }
+
+    fn repair(&mut self, node: usize) {
+        (self.faults.is_cut[node], self.faults.lacks_quorum) = Default::default();
+        self.machines[node].power = Power::On;
+    }
+
+    /// Returns `None` if the fault is left out.
+    fn inject(&mut self, fault: Fault, node: usize) -> Option<()> {
+        let (may_crash, machine) = (self.faults.sole_copy != Some(node), &mut self.machines[node]);
+        match fault {
+            PowerCut if may_crash => machine.lose_power(),
+            SitePowerCut if self.faults.sole_copy.is_none() => self.machines.iter_mut().for_each(Machine::lose_power),
+            Shutdown if machine.is_running() => machine.power = Power::Stopping,
+            Pause if machine.is_running() => machine.power = Power::Paused,
+            AgentDies => {
+                machine.kill_agent();
+                machine.agent_returns = self.now + self.random.random_range(0..60);
+            }
+            LinkIsCut => self.faults.is_cut[node][self.random.random_range(0..=MASTERS)] = true,
+            NodeIsCutOff => self.faults.is_cut[node] = [true; MASTERS + 1],
+            ConnectionIsReset if machine.is_running() => machine.device.lose_connection(),
+            DiskFails if may_crash && machine.device.has_disk() => machine.device.fail_disk(),
+            // An attached device keeps its deleted files open.
+            FilesAreDeleted if self.random.random_ratio(1, 3) => machine.files.has_data = false,
+            DiskIsRolledBack => self.roll_back(node)?,
+            QuorumIsLost => self.faults.lacks_quorum = true,
+            LeaderClockJumps => machine.last_heartbeat = 0,
+            MastersAreRestored => {
+                let age = self.random.random_range(0..8_usize).pow(2);
+                let (_, mut record) = self.history.iter().rev().nth(age)?.clone();
+                if self.bug == Some(Bug::RestoredRecordIsTrusted) {
+                    record.version.epoch = self.epoch + 1;
+                }
+                self.commit(record);
+                self.epoch += 1;
+            }
+            LossIsAccepted if machine.files.has_data && self.record.is_verified(self.epoch) => {
+                let is_off = |other: &usize| *other == node || self.machines[*other].power == Power::Off;
+                self.replicas().iter().all(is_off).then(|| self.adopt(node))??;
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Restores a snapshot of a node's disk, if the other replica is intact or the snapshot's age is noticed.
+    fn roll_back(&mut self, node: usize) -> Option<()> {
+        let ((files, disk), [primary, secondary]) = (self.machines[node].snapshot.clone()?, self.replicas());
+        let (record, kept) = (&self.record, &self.machines[primary]);
+        if node != primary {
+            let is_intact = kept.device.has_disk() && kept.has_pod && !record.is_failing_over;
+            is_intact.then_some(())?;
+        } else if self.is_redundant() {
+            self.faults.sole_copy = Some(secondary);
+        } else if record.phase != Phase::Single || files.pairing >= record.last_synced {
+            return None;
+        }
+        let machine = &mut self.machines[node];
+        (machine.files, machine.device.disk) = (files, disk);
+        machine.lose_power();
+        Some(())
+    }
+}
