@@ -21,6 +21,7 @@ use harness::{Cluster, Error};
 use nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
 use nix::fcntl::posix_fadvise;
 use rand::rngs::SmallRng;
+use rand::seq::index::sample;
 use rand::{RngCore, SeedableRng};
 
 const LARGE_FILE: usize = 256 << 20;
@@ -105,8 +106,9 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<(
     (0..count).try_for_each(|number| write(number, 0, size)).map_err(Error::system("write the files"))?;
     // SeaweedFS holds its second write until 15 s after its start.
     server.request("PUT", "warm", &["-d", "x"])?;
-    let back_up =
-        |parent| Operation::Backup { source: Data::Directory(source.clone()), parent, time: base::clock::now() };
+    // Files that have changed just before a backup are read again by the next. These are to count as older.
+    let time = base::clock::now() + jiff::SignedDuration::from_hours(24);
+    let back_up = |parent| Operation::Backup { source: Data::Directory(source.clone()), parent, time };
     let ([mut backup, mut restore], mut first) = (<[[Cost; 2]; 2]>::default(), Output::default());
     for round in 1..=options.rounds {
         // Nothing is deleted between rounds: ext4 is slow to reuse inodes that were just freed.
@@ -136,14 +138,22 @@ fn compare(options: &Backups, name: &str, count: usize, size: usize) -> Result<(
     if options.alone {
         return Ok(());
     }
-    let changed = match size {
-        LARGE_FILE => (0..count).try_for_each(|number| write(number, size / 3, size / 100)),
-        _ => (0..count).step_by(100).try_for_each(|number| write(number, 0, size)),
+    let changes: Vec<(&str, Vec<usize>)> = match size {
+        LARGE_FILE => vec![("of each file", (0..count).collect())],
+        _ => vec![
+            ("of the files, one in each directory,", (0..count).step_by(100).collect()),
+            ("of the files, chosen at random,", sample(&mut SmallRng::seed_from_u64(2), count, count / 100).into_vec()),
+        ],
     };
-    changed.map_err(Error::system("change the files"))?;
-    let second = job(&server, options.rounds, back_up(Some(first.snapshot)), &mut Cost::default())?;
-    let percent = 100.0 * second.uploaded as f64 / first.uploaded as f64;
-    println!("After 1 % has changed, a backup uploads {percent:.2} % as much as the first.\n");
+    let ((offset, length), mut parent) =
+        (if size == LARGE_FILE { (size / 3, size / 100) } else { (0, size) }, first.snapshot);
+    for (what, files) in changes {
+        files.into_iter().try_for_each(|it| write(it, offset, length)).map_err(Error::system("change the files"))?;
+        let next = job(&server, options.rounds, back_up(Some(parent)), &mut Cost::default())?;
+        let percent = 100.0 * next.uploaded as f64 / first.uploaded as f64;
+        println!("After 1 % {what} has changed, a backup uploads {percent:.2} % as much as the first.\n");
+        parent = next.snapshot;
+    }
     cluster::measure(&server, &source)
 }
 
