@@ -20,8 +20,12 @@ const XATTR_BYTES_MAX: usize = 64 << 10;
 /// Belongs to the machine, whose agent labels a volume itself.
 const SELINUX: &str = "security.selinux";
 
-/// The metadata of a file, without its extended attributes.
-pub(crate) fn of(found: &fs::Metadata) -> Metadata {
+/// The metadata of a file in the directory with the inode `directory`, without its extended attributes.
+///
+/// One changed file stores its directory's whole listing again, so what is not restored is made to compress. Whole seconds
+/// suffice for the change time, because recent changes are read again. A rename changes that time too, except for the files
+/// in a renamed directory: its inode shows that.
+pub(crate) fn of(found: &fs::Metadata, directory: u64) -> Metadata {
     let time = |second: i64, nanosecond: i64| Timestamp::new(second, nanosecond.try_into().ok()?).ok();
     let special = SPECIAL_BITS.iter().filter(|(bit, _)| found.mode() & bit != 0);
     let kind = TYPE_BITS.iter().filter(|(kind, _)| found.mode() >> 12 == *kind);
@@ -30,12 +34,12 @@ pub(crate) fn of(found: &fs::Metadata) -> Metadata {
         mode: Some(special.chain(kind).fold(found.mode() & 0o777, |mode, (_, bit)| mode | bit)),
         mtime: time(found.mtime(), found.mtime_nsec()),
         // The access time and the device would change every directory's tree with each backup.
-        atime: time(found.mtime(), found.mtime_nsec()),
+        atime: time(found.mtime(), 0),
         device_id: if is_linked { found.dev() } else { 0 },
-        ctime: time(found.ctime(), found.ctime_nsec()),
+        ctime: time(found.ctime(), 0),
         uid: Some(found.uid()),
         gid: Some(found.gid()),
-        inode: found.ino(),
+        inode: if found.is_file() && !is_linked { directory } else { found.ino() },
         size: if found.is_file() { found.len() } else { 0 },
         links: if found.is_dir() { 0 } else { found.nlink() },
         ..Metadata::default()

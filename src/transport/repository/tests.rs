@@ -262,3 +262,16 @@ fn only_files_that_changed_just_before_the_last_backup_are_read_again() {
         fixture.restic(&restic, &format!("snapshots --json | grep '{counted}.:1'"));
     }
 }
+
+#[test]
+fn files_with_equal_sizes_and_times_are_read_again_when_their_directories_are_swapped() {
+    let fixture = Fixture::new("mkdir a b; echo 1 > a/file; echo 2 > b/file; touch -d @1 a/file b/file");
+    let time = base::clock::now() + jiff::SignedDuration::from_hours(1);
+    let back_up = |parent| {
+        fixture.run(Operation::Backup { source: Data::Directory(fixture.path("source")), parent, time }, ANY, &[])
+    };
+    let first = back_up(None).unwrap();
+    fixture.shell("cd source; mv a c; mv b a; mv c b");
+    fixture.restore(&back_up(Some(first.snapshot)).unwrap()).unwrap();
+    assert_eq!(fixture.describe("target"), fixture.describe("source"));
+}

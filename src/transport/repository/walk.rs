@@ -29,6 +29,8 @@ pub(crate) struct Found {
     /// Its path in the snapshot.
     pub path: PathBuf,
     pub metadata: fs::Metadata,
+    /// The inode of its directory.
+    directory: u64,
     /// Opened with `O_PATH`, which has no effect on a device or a pipe.
     handle: File,
 }
@@ -49,7 +51,7 @@ impl Found {
             () if kind.is_char_device() => NodeType::Chardev { device },
             () => return Ok(None),
         };
-        let mut described = metadata::of(&self.metadata);
+        let mut described = metadata::of(&self.metadata, self.directory);
         let file = (kind.is_file() || kind.is_dir()).then(|| self.open()).transpose()?;
         file.iter().try_for_each(|file| metadata::add_xattrs(file, &mut described))?;
         let node = Node::new_node(self.path.file_name().unwrap_or_default(), node_type, described);
@@ -125,7 +127,8 @@ impl<T> Walk<T> {
     }
 
     fn visit(&mut self, path: &Path, handle: File) -> io::Result<T> {
-        let found = Found { path: path.to_owned(), metadata: handle.metadata()?, handle };
+        let directory = self.levels.last().map_or(0, |level| level.directory.metadata.ino());
+        let found = Found { path: path.to_owned(), metadata: handle.metadata()?, directory, handle };
         let inspected = found.access(self.inspect)?;
         if found.metadata.is_dir() {
             if self.levels.len() >= DEPTH_MAX {
