@@ -165,6 +165,16 @@ groups:
         Last backup: {{ with print "max(barque_backup_store_last_backup_seconds" $of | query }}{{ first . | value | humanizeTimestamp }}{{ else }}none{{ end }}.
         Last drill: {{ with print "max(barque_backup_store_last_drill_seconds" $of | query }}{{ first . | value | humanizeTimestamp }}{{ else }}none{{ end }}.
         Time to restore: {{ with print "max(barque_backup_store_restore_seconds" $of | query }}{{ first . | value | humanizeDuration }}{{ else }}unknown{{ end }}.
+  - alert: BarqueVolumeUnavailable
+    expr: max by (job, namespace, persistentvolumeclaim) (barque_volume_current_copies) == 0
+    for: 2m
+    labels: {severity: critical, finding: volume-unavailable}
+    annotations: {summary: "No usable copy of {{ $labels.persistentvolumeclaim }} is left. See `barque volume list`."}
+  - alert: BarqueVolumeDegraded
+    expr: min by (job, namespace, persistentvolumeclaim) (barque_volume_current_copies) == 1
+    for: 15m
+    labels: {severity: warning, finding: volume-degraded}
+    annotations: {summary: "Only one copy of {{ $labels.persistentvolumeclaim }} is current. See `barque volume list`."}
   - alert: BarqueStoreBackupOverdue
     expr: max by (job, namespace, persistentvolumeclaim) (barque_backup_store_overdue) == 1
     for: 5m

@@ -76,6 +76,11 @@ pub enum Command {
         #[command(subcommand)]
         command: ApiAddressCommand,
     },
+    /// Show the copies of volumes, or promote a stale one
+    Volume {
+        #[command(subcommand)]
+        command: VolumeCommand,
+    },
     /// Enable, inspect or disable the Ingress and Gateway API controller (Traefik)
     Ingress {
         #[command(subcommand)]
@@ -298,6 +303,35 @@ pub enum IngressCommand {
     Status(AdministratorOptions),
     /// Remove everything that `enable` created; your Ingresses, Gateways and routes are kept
     Disable(AdministratorOptions),
+}
+
+/// `barque volume …`.
+#[derive(Debug, Subcommand)]
+pub enum VolumeCommand {
+    /// List the claims' volumes, the nodes with their copies, and what is wrong with them
+    List {
+        /// Only the claims of this namespace
+        #[arg(short, long)]
+        namespace: Option<String>,
+        #[command(flatten)]
+        options: AdministratorOptions,
+    },
+    /// Continue with a copy that lacks writes, after the current copy of a replicated volume is lost
+    Promote {
+        /// The claim, as NAME or pvc/NAME
+        claim: String,
+        /// Its namespace
+        #[arg(short, long, default_value = "default")]
+        namespace: String,
+        /// The node whose copy is kept [default: the only one that is up and has a copy]
+        #[arg(long)]
+        node: Option<String>,
+        /// Give up the writes that this copy lacks. Without it, the command only says what would be lost
+        #[arg(long)]
+        accept_data_loss: bool,
+        #[command(flatten)]
+        options: AdministratorOptions,
+    },
 }
 
 /// `barque api-address …`.
@@ -710,6 +744,8 @@ mod tests {
             "barque api-address set 192.0.2.100 --kubeconfig f -o json",
             "barque api-address show",
             "barque api-address remove",
+            "barque volume list -n shop -o json",
+            "barque volume promote pvc/data -n shop --node n2 --accept-data-loss",
             "barque keys show",
             "barque keys rotate --kubeconfig f -o json",
             "barque doctor --bundle",

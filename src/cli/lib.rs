@@ -110,6 +110,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Keys(args) => admin::keys::run(args).await,
         Command::ApiAddress { command } => Box::pin(admin::api_address::run(command)).await,
         Command::Ingress { command } => Box::pin(admin::ingress::run(command)).await,
+        Command::Volume { command } => Box::pin(admin::volume::run(command)).await,
         Command::Backup(args) => admin::backup::run(args).await,
         Command::Restore(args) => Box::pin(admin::backup_store::restore::run(args)).await,
         Command::Doctor { args, output } => Box::pin(machine::doctor::run(args, output)).await,

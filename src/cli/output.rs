@@ -1,4 +1,4 @@
-//! The flag `-o`.
+//! The flag `-o`, and tables.
 
 use clap::ValueEnum;
 
@@ -9,4 +9,13 @@ pub enum Output {
     Text,
     /// JSON with stable keys
     Json,
+}
+
+/// A table whose columns are as wide as their cells.
+pub(crate) fn aligned<const N: usize>(columns: [&str; N], mut rows: Vec<[String; N]>) -> String {
+    rows.insert(0, columns.map(str::to_uppercase));
+    let widths: [usize; N] = std::array::from_fn(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0));
+    let padded =
+        |row: &[String; N]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect::<String>();
+    rows.iter().map(|row| padded(row).trim_end().to_owned() + "\n").collect()
 }

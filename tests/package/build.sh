@@ -78,6 +78,7 @@ Section: admin
 Priority: optional
 Depends: $libraries, iproute2, nftables
 Recommends: docker.io | docker-ce, kubectl | kubernetes-client, ca-certificates, dmsetup, e2fsprogs, wireguard-tools
+Suggests: drbd-utils
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f1)
 Description: container orchestrator that speaks the Kubernetes API
  Three or more masters replicate the state of the cluster; node agents run pods

@@ -3,9 +3,9 @@
 
 pub mod administrator;
 mod agent;
-mod api;
+pub mod api;
 mod connection;
-mod manifests;
+pub mod manifests;
 pub mod process;
 pub mod users;
 

@@ -56,6 +56,7 @@ impl Configuration {
             store: store.clone(),
             consensus: Arc::clone(consensus),
             liveness,
+            epoch: 0,
             node_grace: self.node_grace,
             network: Network { services: SERVICES, ..Network::DEFAULT },
             observed: Arc::default(),

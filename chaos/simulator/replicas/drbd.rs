@@ -93,10 +93,16 @@ impl Device {
         if metadata.is_primary {
             (metadata.has_crashed_as_primary, metadata.bitmap) = (true, u16::MAX);
         }
+        // `bm_count_bits` clears the bitmap's last word.
+        metadata.bitmap &= u16::MAX >> 1;
         let disk = if metadata.is_peer_outdated { metadata.state } else { metadata.state.min(Consistent) };
         self.status = Status { disk, peer_disk: metadata.is_peer_outdated.then_some(Outdated), ..Status::default() };
         self.is_attached = true;
         self.save();
+    }
+
+    pub fn has_differences(&self) -> bool {
+        self.disk.metadata.bitmap != 0
     }
 
     pub fn detach(&mut self) {

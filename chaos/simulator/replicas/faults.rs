@@ -28,11 +28,12 @@ enum Fault {
     LeaderClockJumps,
     MastersAreRestored,
     LossIsAccepted,
+    VolumeIsConverted,
 }
 
 use Fault::*;
 
-const ALL: [Fault; 15] = [
+const ALL: [Fault; 16] = [
     PowerCut,
     SitePowerCut,
     Shutdown,
@@ -48,11 +49,13 @@ const ALL: [Fault; 15] = [
     LeaderClockJumps,
     MastersAreRestored,
     LossIsAccepted,
+    VolumeIsConverted,
 ];
 
 #[derive(Default)]
 pub struct Faults {
     pub lacks_quorum: bool,
+    pub wants_one_copy: bool,
     kinds: Vec<Fault>,
     /// The mean ticks between two faults.
     interval: u32,
@@ -66,9 +69,10 @@ pub struct Faults {
 impl Faults {
     pub fn new(random: &mut SmallRng) -> Self {
         let mut kinds: Vec<Fault> = ALL.into_iter().filter(|_| random.random()).collect();
-        // Together they can erase every trace of the newest record.
-        let omitted = if random.random() { DiskIsRolledBack } else { MastersAreRestored };
-        kinds.retain(|kind| *kind != omitted);
+        // With a rollback, a restore can erase every trace of the newest record, and a conversion drops the intact copy.
+        let omitted: &[Fault] =
+            if random.random() { &[DiskIsRolledBack] } else { &[MastersAreRestored, VolumeIsConverted] };
+        kinds.retain(|kind| !omitted.contains(kind));
         Self { kinds, interval: random.random_range(5..80), ..Self::default() }
     }
 
@@ -98,6 +102,7 @@ impl World {
 
     pub fn heal(&mut self) {
         self.trace(format_args!("HEALED"));
+        self.faults.wants_one_copy = false;
         (0..NODES.len()).for_each(|node| self.repair(node));
     }
 
@@ -150,6 +155,7 @@ impl World {
             // An attached device keeps its deleted files open.
             FilesAreDeleted if self.random.random_ratio(1, 3) => machine.files.has_data = false,
             DiskIsRolledBack => self.roll_back(node)?,
+            VolumeIsConverted => self.faults.wants_one_copy ^= true,
             QuorumIsLost => self.faults.lacks_quorum = true,
             LeaderClockJumps => machine.last_heartbeat = 0,
             MastersAreRestored => {
@@ -161,7 +167,11 @@ impl World {
                 self.commit(record);
                 self.epoch += 1;
             }
-            LossIsAccepted if machine.files.has_data && self.record.is_verified(self.epoch) => {
+            LossIsAccepted
+                if machine.files.has_data
+                    && self.record.phase != Phase::Retired
+                    && self.record.is_verified(self.epoch) =>
+            {
                 let is_off = |other: &usize| *other == node || self.machines[*other].power == Power::Off;
                 self.replicas().iter().all(is_off).then(|| self.adopt(node))??;
             }

@@ -1,5 +1,6 @@
 //! A node: its files, its device, its pod, and an agent that carries out the protocol's actions.
 
+use replica_model::api::Message;
 use replica_model::drbd::Connection;
 use replica_model::{Action, LocalState, Record, Request, Version};
 
@@ -63,6 +64,27 @@ impl Machine {
         }
     }
 
+    /// Lets a node's DRBD connect and send, and returns whether it has a peer. `link` is `None` for a node that it cannot
+    /// reach, and otherwise the argument of [`Device::handshake`].
+    pub fn exchange_blocks(machines: &mut [Self], node: usize, mut link: impl FnMut(usize) -> Option<bool>) -> bool {
+        let mut has_peer = false;
+        for other in 0..machines.len() {
+            if let Ok([own, peer]) = machines.get_disjoint_mut([node, other])
+                && peer.is_running()
+                && let Some(choice) = link(other)
+            {
+                let (own, peer) = (&mut own.device, &mut peer.device);
+                own.handshake(peer, choice);
+                if own.is_connected_to(peer) {
+                    has_peer = true;
+                    own.send(peer);
+                    own.resync(peer);
+                }
+            }
+        }
+        has_peer
+    }
+
     pub fn observe(&self) -> LocalState {
         LocalState {
             attachment: self.attachment,
@@ -75,6 +97,10 @@ impl Machine {
             has_connect_timed_out: self.connecting > CONNECT_TIMEOUT,
             is_stopping: self.power == Power::Stopping,
         }
+    }
+
+    pub fn message(&self, request: Option<Request>) -> Message {
+        Message { epoch: self.files.epoch, saved: self.files.record.clone(), request, ..Message::default() }
     }
 
     /// Carries out an action, and returns the request to send.
@@ -97,7 +123,8 @@ impl Machine {
                 device.attach();
             }
             Action::Detach => {
-                files.last_clean = (files.has_data && device.has_disk()).then_some(self.attachment);
+                files.last_clean =
+                    (files.has_data && device.has_disk() && !device.has_differences()).then_some(self.attachment);
                 self.attachment += 1;
                 device.detach();
             }

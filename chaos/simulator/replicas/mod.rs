@@ -2,7 +2,11 @@
 //!
 //! See `docs/design/replicated-volumes.md` for the invariants.
 
+#[cfg(test)]
+mod cluster;
 mod drbd;
+#[cfg(test)]
+mod failover_tests;
 mod faults;
 mod machine;
 mod planted;

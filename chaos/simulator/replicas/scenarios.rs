@@ -30,7 +30,7 @@ impl Pair {
             "acknowledged" => assert!(self.acknowledged.contains(&number), "{scenario}: {line}"),
             "pending" => assert!(device.is_writing(), "{scenario}: {line}"),
             "has" | "lacks" => {
-                assert_eq!(device.disk.blocks[number] == number, words[1] == "has", "{scenario}: {line}")
+                assert_eq!(device.disk.blocks[number % BLOCKS] == number, words[1] == "has", "{scenario}: {line}")
             }
             "write" => device.write(number),
             "cut" | "heal" => self.is_cut = words[1] == "cut",

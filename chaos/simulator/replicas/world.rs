@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use replica_model::api::Message;
 use replica_model::drbd::DiskState;
-use replica_model::{Action, Phase, Record, Request, Version, decide};
+use replica_model::{Action, Phase, Record, Replication, Request, decide};
 
 use super::Bug;
 use super::drbd::{BLOCKS, Blocks};
@@ -23,13 +24,6 @@ const GRACE_TICKS: u32 = 15;
 /// What a tick is to the leader. Its clock is this fast so that replicas are often rebuilt.
 const TICK: Duration = Duration::from_secs(5);
 const MESSAGES_MAX: usize = 12;
-
-#[derive(Debug)]
-enum Message {
-    Request(Version, Request),
-    /// The epoch that the node has seen, and its record.
-    Report(u64, Option<Box<Record>>),
-}
 
 pub struct World {
     pub random: SmallRng,
@@ -164,21 +158,8 @@ impl World {
     }
 
     fn step_kernel(&mut self, node: usize) {
-        let mut has_peer = false;
-        for other in 0..NODES.len() {
-            if let Ok([own, peer]) = self.machines.get_disjoint_mut([node, other])
-                && peer.is_running()
-                && self.faults.has_link(node, other)
-            {
-                let (own, peer) = (&mut own.device, &mut peer.device);
-                own.handshake(peer, self.random.random());
-                if own.is_connected_to(peer) {
-                    has_peer = true;
-                    own.send(peer);
-                    own.resync(peer);
-                }
-            }
-        }
+        let link = |other| self.faults.has_link(node, other).then(|| self.random.random());
+        let has_peer = Machine::exchange_blocks(&mut self.machines, node, link);
         match self.random.random_range(0..8) {
             0 if !has_peer => self.machines[node].device.lose_connection(),
             1 => self.machines[node].device.flush(),
@@ -199,7 +180,7 @@ impl World {
         };
         self.trace(format_args!("{}: {action:?} at version {}", NODES[node], version.number));
         if let Some(request) = self.machines[node].perform(action) {
-            self.send(node, Message::Request(version, request));
+            self.send(node, Some(request));
         }
         if action == Action::Publish {
             self.writer = node;
@@ -223,16 +204,15 @@ impl World {
         }
         machine.files.epoch = epoch;
         if !record.is_verified(epoch) {
-            let report = Message::Report(epoch, machine.files.record.clone().map(Box::new));
-            self.send(node, report);
+            self.send(node, None);
         } else if machine.files.record.as_ref().is_none_or(|saved| saved.version < record.version) {
             machine.files.record = Some(record.clone());
         }
     }
 
-    fn send(&mut self, node: usize, message: Message) {
+    fn send(&mut self, node: usize, request: Option<Request>) {
         if self.faults.has_link(node, MASTERS) && self.messages.len() < MESSAGES_MAX {
-            self.messages.push((node, message));
+            self.messages.push((node, self.machines[node].message(request)));
         }
     }
 
@@ -242,13 +222,12 @@ impl World {
         }
         let position = self.random.random_range(0..=self.messages.len());
         let next = match (position < self.messages.len()).then(|| self.messages.swap_remove(position)) {
-            Some((node, Message::Request(version, request))) => {
-                let next = self.record.grant(self.epoch, NODES[node], version, request);
-                self.takeovers += usize::from(next.is_some() && request == Request::TakeOver);
+            Some((_, message)) if message.epoch != self.epoch => None,
+            Some((node, message)) => {
+                let (stored, holder) = (Replication::new("", self.record.clone()), &self.record.primary.node);
+                let next = Replication::after(Some(&stored), holder, NODES[node], &message, 0).map(|it| it.record);
+                self.takeovers += usize::from(next.is_some() && message.request == Some(Request::TakeOver));
                 next
-            }
-            Some((node, Message::Report(epoch, saved))) => {
-                self.record.with_report(self.epoch, NODES[node], saved.as_deref()).filter(|_| epoch == self.epoch)
             }
             None => {
                 let downtime = |name: &str| {
@@ -257,7 +236,11 @@ impl World {
                 };
                 let spare =
                     NODES.into_iter().find(|node| self.record.replica(node).is_none() && downtime(node).is_none());
-                self.record.supervise(self.epoch, downtime, spare)
+                let (record, wants_one_copy) = (&self.record, self.faults.wants_one_copy);
+                let revived = (record.phase == Phase::Retired && !wants_one_copy)
+                    .then(|| record.revived(&record.primary.node, spare.unwrap_or(&record.secondary.node)));
+                let converted = revived.or_else(|| record.with_retirement(self.epoch, wants_one_copy));
+                converted.or_else(|| record.supervise(self.epoch, downtime, spare))
             }
         };
         if let Some(next) = next {

@@ -8,11 +8,13 @@ use client::{Call, Client, PatchKind};
 use http::Method;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use objects::pod_phase;
+use placement::claims::replicas;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::Error;
+use crate::admin::volume::{Volumes, list};
 use crate::progress::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,6 +28,8 @@ pub struct Workloads {
     pub evicted: Vec<Evicted>,
     /// The pods and volumes that no other node would take over.
     pub losses: Vec<String>,
+    /// The replicated volumes whose last good copy is on the node.
+    pub last_copies: Vec<String>,
 }
 
 /// A pod to evict.
@@ -51,7 +55,50 @@ impl Evicted {
 
 /// Reads what the node has.
 pub async fn survey(client: &Client, node: &str) -> Result<Workloads, Error> {
-    Ok(classify(node, &pods(client, node).await?, &list(client, "/api/v1/persistentvolumes").await?))
+    let volumes = Volumes::fetch(client).await?;
+    let mut found = classify(node, &pods(client, node).await?, &volumes.all);
+    for volume in volumes.all.iter().filter(|volume| has_last_copy(node, volume, &volumes)) {
+        found.losses.push(format!("the last good copy of {}", describe(volume)));
+        found.last_copies.extend(volume.metadata.name.clone());
+    }
+    Ok(found)
+}
+
+/// Waits until other nodes have taken over the replicated volumes of a drained node, except those that are `given_up`.
+pub async fn await_takeovers(client: &Client, node: &str, given_up: &[String], timeout: Duration) -> Result<(), Error> {
+    let end = Instant::now() + timeout;
+    loop {
+        let volumes = Volumes::fetch(client).await?;
+        let is_needed = |volume: &&PersistentVolume| {
+            replicas::active(volume).is_some_and(|it| it.record.primary.node == node)
+                || has_last_copy(node, volume, &volumes)
+        };
+        let mut left = volumes.all.iter().filter(is_needed);
+        let Some(volume) = left.find(|it| !given_up.iter().any(|name| it.metadata.name.as_ref() == Some(name))) else {
+            return Ok(());
+        };
+        if Instant::now() >= end {
+            let remedy = "see `barque volume list`, and uncordon the node with its other copy";
+            return Err(Error::Machine(format!("no other node has taken over {}: {remedy}", describe(volume))));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether a node has a replica of a volume, and the other one is not known to work and to be current.
+fn has_last_copy(node: &str, volume: &PersistentVolume, volumes: &Volumes) -> bool {
+    let Some(found) = replicas::active(volume).filter(|it| it.record.replica(node).is_some()) else { return false };
+    let (record, is_primary) = (&found.record, found.record.primary.node == node);
+    let other = if is_primary { &record.secondary.node } else { &record.primary.node };
+    let report = found.reports.get(other).filter(|it| it.failure.is_none() && volumes.ready.contains(other));
+    !report.is_some_and(|report| if is_primary { record.has_current_secondary() } else { report.is_published })
+}
+
+fn describe(volume: &PersistentVolume) -> String {
+    let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone()).unwrap_or_default();
+    let [volume, namespace, name] =
+        [&volume.metadata.name, &claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default());
+    format!("volume {volume} of claim {namespace}/{name}")
 }
 
 fn classify(node: &str, pods: &[Pod], volumes: &[PersistentVolume]) -> Workloads {
@@ -72,10 +119,9 @@ fn classify(node: &str, pods: &[Pod], volumes: &[PersistentVolume]) -> Workloads
     for volume in
         volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none() && is_only_on(volume, node))
     {
-        let Some(claim) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else { continue };
-        let [volume, namespace, name] =
-            [&volume.metadata.name, &claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default());
-        found.losses.push(format!("local volume {volume} of claim {namespace}/{name}"));
+        if volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some()) && replicas::active(volume).is_none() {
+            found.losses.push(format!("local {}", describe(volume)));
+        }
     }
     found
 }
@@ -175,11 +221,6 @@ async fn evict(client: Client, pod: Evicted) -> (Evicted, Result<(), client::Err
 
 async fn pods(client: &Client, node: &str) -> Result<Vec<Pod>, client::Error> {
     list(client, &format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}")).await
-}
-
-async fn list<T: views::View>(client: &Client, path: &str) -> Result<Vec<T>, client::Error> {
-    views::items(&client.list(path).await?)
-        .map_err(|error| client::Error::Answer { what: path.to_owned(), reason: error.to_string() })
 }
 
 #[cfg(test)]

@@ -17,3 +17,4 @@ pub(crate) mod restore;
 pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod upgrade;
+pub(crate) mod volume;

@@ -80,6 +80,10 @@ pub enum BarqueApi {
     Backups,
     /// The backup store, its runs and its files.
     BackupStore,
+    /// The messages of nodes about their replicas.
+    Replicas,
+    /// The promotion of a replica that may lack writes.
+    ReplicaPromotion,
     /// The questions of `barque why`.
     Why,
     /// Those of `barque plan`.
@@ -121,6 +125,8 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         backup_model::api::STORE | backup_model::api::RUNS | backup_model::api::FILES => {
             return Ok(Route::Barque(BarqueApi::BackupStore));
         }
+        replica_model::api::EXCHANGE => return Ok(Route::Barque(BarqueApi::Replicas)),
+        replica_model::api::PROMOTE => return Ok(Route::Barque(BarqueApi::ReplicaPromotion)),
         "/barque/v1/why" => return Ok(Route::Barque(BarqueApi::Why)),
         "/barque/v1/plan" => return Ok(Route::Barque(BarqueApi::Plan)),
         "/barque/v1/history" => return Ok(Route::Barque(BarqueApi::History)),

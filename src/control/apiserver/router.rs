@@ -214,6 +214,7 @@ async fn dispatch(
                     | BarqueApi::ApiAddress
                     | BarqueApi::NetworkEncryption
                     | BarqueApi::Backups
+                    | BarqueApi::ReplicaPromotion
             )
     ) {
         authorize(audit, &api.authorizer, store_deadline, &caller, &of_path).await?;

@@ -76,6 +76,7 @@ const CATALOG: &[Entry] = &[
     after_indexes(|with| Arc::new(volumes::AttributesClassProtection::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::Snapshots::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::VolumeMoves::new(with.context(), with.indexes()))),
+    after_indexes(|with| Arc::new(volumes::VolumeReplicas::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::VolumeAttachments::new(with.context(), with.indexes()))),
     after_indexes(|with| Arc::new(volumes::Backups::new(with.context(), with.indexes()))),
 ];

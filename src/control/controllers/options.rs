@@ -34,6 +34,8 @@ pub struct Options {
     pub data_keys: Option<Arc<DataKeys>>,
     /// Signs approved CertificateSigningRequests; without it none is signed.
     pub signer: Option<Arc<dyn Signer>>,
+    /// The number of the cluster's epoch.
+    pub epoch: u64,
     /// How long a node may be without a heartbeat before it is unreachable. Agents send one every second.
     pub node_grace: Duration,
     /// The clock by which taints and tolerations are timed; tests simulate it.
@@ -70,6 +72,7 @@ impl Options {
             seal,
             data_keys: None,
             signer: None,
+            epoch: 0,
             node_grace: Duration::from_secs(4),
             node_clock: Arc::new(base::clock::now),
             job_backoff: true,

@@ -42,6 +42,7 @@ mod service_account;
 mod target;
 mod transaction;
 mod update;
+pub mod volume_replicas;
 mod write_error;
 mod writer;
 

@@ -49,7 +49,9 @@ impl NodeInfo {
         let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
         let conditions = ready.map(|ready| vec![NodeCondition { last_heartbeat_time: None, ..ready }]);
         let ObjectMeta { name, uid, labels, mut annotations, .. } = metadata;
-        annotations.iter_mut().for_each(|all| all.retain(|key, _| key == claims::MOVE_ON_DRAIN));
+        annotations
+            .iter_mut()
+            .for_each(|all| all.retain(|key, _| key == claims::MOVE_ON_DRAIN || key == claims::replicas::DRBD));
         let is_tainted = spec.as_ref().and_then(|spec| spec.taints.as_ref()).is_some_and(|taints| !taints.is_empty());
         let mut info = Self {
             name: name.clone().unwrap_or_default(),
@@ -111,6 +113,14 @@ impl NodeInfo {
     /// The name by which volumes know the node.
     pub(crate) fn host(&self) -> &str {
         self.label(HOST).unwrap_or(&self.name)
+    }
+
+    /// Whether a new replica of this size fits.
+    pub(crate) fn accepts_replica(&self, bytes: i64) -> bool {
+        claims::replicas::has_drbd(&self.node)
+            && self.is_ready()
+            && !self.is_cordoned()
+            && self.volume_room >= Some(bytes)
     }
 
     pub(crate) fn is_cordoned(&self) -> bool {

@@ -295,8 +295,11 @@ impl Planner {
         let counts = Counts::of(pod, snapshot, &mut self.topologies);
         let scorer = Scorer::new(pod, snapshot, &self.positions);
         self.evaluations += snapshot.nodes.len();
-        let best = scores::best(&score_all(pod, snapshot, &demand, &scorer, &counts));
-        let index = best.ok_or_else(|| explain(pod, snapshot, &demand, &counts))?;
+        let mut scored = score_all(pod, snapshot, &demand, &scorer, &counts);
+        let takeovers = |one: &Scored| demand.takeovers(&snapshot.nodes[one.node]);
+        let fewest = scored.iter().map(takeovers).min();
+        scored.retain(|one| Some(takeovers(one)) == fewest);
+        let index = scores::best(&scored).ok_or_else(|| explain(pod, snapshot, &demand, &counts))?;
         Ok((index, demand.on(&snapshot.nodes[index], &snapshot.storage)?))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::Key;
 use placement::claims;
-use placement::claims::{Classes, MOVE_TO, SnapshotData};
+use placement::claims::{Classes, MOVE_TO, SnapshotData, replicas};
 use serde_json::Value;
 
 use crate::drivers::Drivers;
@@ -35,7 +35,9 @@ pub(crate) struct Storage {
     pub snapshots: HashMap<ClaimKey, SnapshotData>,
     /// What storage drivers say about nodes.
     pub drivers: Drivers,
-    /// Bound claims that ask for a larger volume, or for another node.
+    /// Whether the cluster's level allows replicated volumes.
+    pub may_replicate: bool,
+    /// Bound claims that ask for a larger volume, for another node, or for a replica.
     pub requesting_claims: BTreeSet<ClaimKey>,
     /// Contents that have no room yet.
     pub requesting_contents: BTreeSet<String>,
@@ -154,6 +156,22 @@ impl Storage {
         Some((Arc::clone(claim), Arc::clone(self.volumes.get(claims::bound_volume(claim)?)?)))
     }
 
+    /// Whether a claim is unbound, and is to get a volume with two copies.
+    pub fn awaits_replicated_volume(&self, key: &ClaimKey) -> bool {
+        self.claims.get(key).filter(|claim| claims::bound_volume(claim).is_none()).is_some_and(|claim| {
+            let class = claims::class_of(claim).and_then(|name| self.classes.get(name));
+            class.is_some_and(|class| class.replicates(replicas::requested(claim)))
+        })
+    }
+
+    /// The claims of a namespace whose volumes are on a host.
+    pub fn claims_on(&self, namespace: &str, host: &str) -> Vec<ClaimKey> {
+        let entries = self.by_claim_ref.range((Some((namespace.to_owned(), String::new())), String::new())..);
+        let entries = entries.map_while(|(claim, name)| Some((claim.as_ref().filter(|it| it.0 == namespace)?, name)));
+        let is_there = |name: &str| self.volumes.get(name).is_some_and(|it| claims::local_node(it) == Some(host));
+        entries.filter(|(_, name)| is_there(name)).map(|(claim, _)| claim.clone()).collect()
+    }
+
     /// The volumes whose `claimRef` names a claim; for `None` those without one.
     pub fn volumes_for(&self, claim: Option<ClaimKey>) -> impl Iterator<Item = &Arc<PersistentVolume>> {
         let entries = self.by_claim_ref.range((claim.clone(), String::new())..);
@@ -167,7 +185,9 @@ impl Storage {
 
     fn update_request(&mut self, key: ClaimKey) {
         let asks = |(claim, volume): (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>)| {
-            asks_for_more(&claim, &volume) || asks_for_move(&claim, &volume).is_some()
+            asks_for_more(&claim, &volume)
+                || asks_for_move(&claim, &volume).is_some()
+                || asks_for_replica(&claim, &volume)
         };
         if self.bound(&key).is_some_and(asks) {
             self.requesting_claims.insert(key);
@@ -176,9 +196,10 @@ impl Storage {
         }
     }
 
-    /// A volume that is being moved takes room on both nodes.
+    /// A volume that is replicated or being moved takes room on all its nodes.
     fn reserve_volume(&mut self, volume: &PersistentVolume, sign: i128) {
-        for host in claims::local_node(volume).into_iter().chain(claims::move_of(volume).map(|(to, _)| to)) {
+        let (others, target) = (replicas::other_nodes(volume), claims::move_of(volume).map(|(to, _)| to));
+        for host in claims::local_node(volume).into_iter().chain(target).chain(others.iter().map(String::as_str)) {
             self.reserve(host, sign * i128::from(claims::reserved_bytes(volume)));
         }
     }
@@ -234,6 +255,15 @@ pub(crate) fn asks_for_move<'a>(claim: &'a PersistentVolumeClaim, volume: &Persi
     let wanted = claim.metadata.annotations.as_ref()?.get(MOVE_TO)?;
     let (own, is_moving) = (claims::local_node(volume), claims::move_of(volume).is_some());
     (own != Some(wanted.as_str()) && !is_moving).then_some(wanted.as_str())
+}
+
+/// Whether a volume needs a node for its second copy, or its claim asks for a number of copies that is refused.
+pub(crate) fn asks_for_replica(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
+    match (replicas::requested(claim), replicas::active(volume)) {
+        (Some("1"), _) => false,
+        (None | Some("2"), Some(replication)) => replication.needs_spare && replication.spare.is_none(),
+        (requested, _) => requested.is_some() || replicas::is_replicated(volume),
+    }
 }
 
 fn claim_ref(volume: &PersistentVolume) -> Option<ClaimKey> {

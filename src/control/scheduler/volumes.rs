@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::CompactSort;
 use objects::quantity::Quantity;
 use placement::claims;
-use placement::claims::{Class, Classes, Copied, MoveState, UsedClaim};
+use placement::claims::{Class, Classes, Copied, MoveState, UsedClaim, replicas};
 use serde_json::{Value, json};
 
 use crate::drivers::{DriverVolume, driver_of};
@@ -93,7 +93,7 @@ impl<'a> Demand<'a> {
                             "persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"
                         ));
                     };
-                    let only_with = only_with(claim, &key, pod, snapshot, absent)?;
+                    let only_with = only_with(claim, volume, &key, pod, snapshot, absent)?;
                     check_move(name, volume)?;
                     match only_with {
                         None if is_drained_of_volumes(volume, snapshot) => Need::Following { key, volume },
@@ -128,12 +128,26 @@ impl<'a> Demand<'a> {
                 }
             });
         }
+        for need in &needs {
+            if let Need::Unbound { key, claim, class: Some(class), suitable, kept: None, .. } = need
+                && suitable.is_empty()
+                && class.replicates(replicas::requested(claim))
+            {
+                check_replicas(&key.1, claims::requested_bytes(claim), class, snapshot)?;
+            }
+        }
         // Smaller claims choose their volumes first, as upstream's do.
         needs.compact_sort_by_key(|need| match need {
             Need::Unbound { claim, .. } => claims::requested_bytes(claim),
             _ => 0,
         });
         Ok(Self { needs })
+    }
+
+    /// How many of its replicated volumes would have to change their primary for the pod to run on a node.
+    pub fn takeovers(&self, node: &NodeInfo) -> usize {
+        let is_elsewhere = |volume| replicas::is_replicated(volume) && claims::local_node(volume) != Some(node.host());
+        self.needs.iter().filter(|need| matches!(need, Need::Bound { volume, .. } if is_elsewhere(volume))).count()
     }
 
     /// What has to be bound for the pod on a node.
@@ -216,6 +230,9 @@ impl<'a> Demand<'a> {
                 (None, Some(class)) if class.is_local() => {
                     if copied.is_some_and(|copied| copied.node != host) {
                         return Err("node(s) didn't have the volume's data source".into());
+                    }
+                    if class.replicates(replicas::requested(claim)) && !replicas::has_drbd(&node.node) {
+                        return Err("node(s) didn't have DRBD".into());
                     }
                     take(if class.reserves() { claims::requested_bytes(claim) } else { 0 })?;
                     VolumeChoice::New(new_volume(claim, class, copied))
@@ -327,6 +344,25 @@ fn unbound<'a>(claim: &PersistentVolumeClaim, name: &str, classes: &'a Classes) 
     Ok(Some(class))
 }
 
+/// Refuses a new replicated volume unless two nodes can have a copy.
+fn check_replicas(claim: &str, bytes: i64, class: &Class, snapshot: &Snapshot) -> Result<(), Reason> {
+    if let Some(count) = class.parameters.get("replicas").filter(|count| !["1", "2"].contains(&count.as_str())) {
+        return Err(format!("the parameter replicas of storage class {:?} is {count:?}: set it to 1 or 2", class.name));
+    }
+    if !snapshot.storage.may_replicate {
+        return Err(format!("persistentvolumeclaim {claim:?} is replicated, which needs `barque upgrade finish`"));
+    }
+    match snapshot.nodes.iter().filter(|node| node.accepts_replica(bytes) && class.allows(&node.node)).take(2).count() {
+        2 => Ok(()),
+        found => Err(format!(
+            "persistentvolumeclaim {claim:?} needs two schedulable nodes with DRBD and {} for volumes, but found {found}: \
+             run `barque doctor` on the nodes, or annotate the claim with {}=1",
+            Quantity::from_bytes(bytes),
+            claims::REPLICAS
+        )),
+    }
+}
+
 /// Refuses a volume that is being moved and whose pods have to wait for that.
 fn check_move(claim: &str, volume: &PersistentVolume) -> Result<(), Reason> {
     match claims::move_of(volume) {
@@ -340,7 +376,8 @@ fn check_move(claim: &str, volume: &PersistentVolume) -> Result<(), Reason> {
 
 /// Whether a volume is on a node that takes no pods, and whose volumes are to follow their pods.
 fn is_drained_of_volumes(volume: &PersistentVolume, snapshot: &Snapshot) -> bool {
-    let host = claims::local_node(volume).filter(|_| claims::move_of(volume).is_none());
+    let host =
+        claims::local_node(volume).filter(|_| claims::move_of(volume).is_none() && !replicas::is_replicated(volume));
     let node = host.and_then(|host| snapshot.index_of_host(host)).map(|index| &snapshot.nodes[index]);
     node.is_some_and(|node| {
         let annotations = node.node.metadata.annotations.as_ref();
@@ -355,6 +392,7 @@ fn is_drained_of_volumes(volume: &PersistentVolume, snapshot: &Snapshot) -> bool
 /// With the access mode ReadWriteOncePod, while another pod uses it.
 fn only_with(
     claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
     key: &ClaimKey,
     pod: &PodInfo,
     snapshot: &Snapshot,
@@ -363,14 +401,20 @@ fn only_with(
     let modes: Vec<&str> =
         claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).map(String::as_str).collect();
     // With ReadOnlyMany beside ReadWriteOnce, readers may be anywhere and writers on one node.
-    let counts =
-        |claim: &claims::UsedClaim| claim.name == key.1 && !(claim.is_read_only && modes.contains(&"ReadOnlyMany"));
-    if modes.contains(&"ReadWriteMany") || modes == ["ReadOnlyMany"] || !pod.claims.iter().any(counts) {
+    let is_replicated = replicas::is_replicated(volume);
+    let shares_reads = modes.contains(&"ReadOnlyMany") && !is_replicated;
+    let counts = |claim: &claims::UsedClaim| claim.name == key.1 && !(claim.is_read_only && shares_reads);
+    if modes.contains(&"ReadWriteMany") || shares_reads && modes.len() == 1 || !pod.claims.iter().any(counts) {
         return Ok(None);
     }
     let users = snapshot.pods.users(key).filter(|(_, other)| other.uid != pod.uid && other.claims.iter().any(counts));
     let users = users.filter(|(_, other)| !absent.iter().any(|gone| Arc::ptr_eq(gone, other)));
-    let user = users.map(|(node, other)| (&snapshot.nodes[*node], other)).min_by_key(|(node, _)| &node.name);
+    // A takeover ends the writes of these, even if their node never confirms that they have stopped.
+    let is_fenced = |node: &NodeInfo, other: &PodInfo| {
+        is_replicated && other.deleting && (!node.is_ready() || !claims::reaches(volume, &node.node))
+    };
+    let users = users.map(|(node, other)| (&snapshot.nodes[*node], other));
+    let user = users.filter(|(node, other)| !is_fenced(node, other)).min_by_key(|(node, _)| &node.name);
     match user {
         Some((_, other)) if modes.contains(&"ReadWriteOncePod") => Err(format!(
             "pod {}/{} already uses persistentvolumeclaim {:?}, which has access mode ReadWriteOncePod",
@@ -383,6 +427,10 @@ fn only_with(
 
 /// Where the data of a claim are, when their node takes no pods.
 fn where_data_are(claim: &str, volume: &PersistentVolume, snapshot: &Snapshot) -> Option<String> {
+    if replicas::is_replicated(volume) {
+        let is_up = |host: &str| snapshot.index_of_host(host).is_some_and(|index| snapshot.nodes[index].is_ready());
+        return Some(format!(" Claim {claim:?}: {}", claims::Copies::of(volume, &is_up)?.text()));
+    }
     let host = claims::local_node(volume)?;
     let on = format!(" The data of claim {claim:?} is only on {host}, ");
     if let Some((to, _)) = claims::move_of(volume) {

@@ -21,6 +21,8 @@ pub enum Page {
     Changes,
     /// The backups of the state and the claims.
     Backups,
+    /// The copies of the claims' volumes.
+    Volumes,
     /// All kinds, or the objects of one.
     Objects,
     /// One object.
@@ -43,13 +45,14 @@ pub enum Tab {
     Logs,
 }
 
-const PAGES: [(&str, Page); 8] = [
+const PAGES: [(&str, Page); 9] = [
     ("overview", Page::Overview),
     ("masters", Page::Masters),
     ("nodes", Page::Nodes),
     ("workloads", Page::Workloads),
     ("changes", Page::Changes),
     ("backups", Page::Backups),
+    ("volumes", Page::Volumes),
     ("objects", Page::Objects),
     ("object", Page::Object),
 ];

@@ -23,7 +23,7 @@ pub fn overview(view: &Inspector<'_>) -> Option<Overview> {
     Some(Overview::new(settings, all.filter(|one| view.may_list("persistentvolumeclaims", &one.subject.namespace))))
 }
 
-fn summary(stored: &Stored) -> Summary {
+pub(crate) fn summary(stored: &Stored) -> Summary {
     Summary::clone(&stored.summary(|stored| stored.decode::<Record>().unwrap_or_default().into()))
 }
 
@@ -37,6 +37,7 @@ pub(crate) fn with_node_restore(view: &Inspector<'_>, node: &str, finding: Findi
         return finding;
     }
     let volumes = view.state.find(&"persistentvolumes".into(), "", Term::Label(claims::NODE_LABEL, node));
+    let volumes = volumes.filter(|volume| !volume.typed().is_ok_and(|it| claims::replicas::has_current_secondary(&it)));
     let summaries = volumes.filter_map(|volume| {
         let reference = volume.typed::<PersistentVolume>().ok()?.spec.as_ref()?.claim_ref.clone()?;
         let key = Key::new("persistentvolumeclaims", &reference.namespace?, &reference.name?);

@@ -39,6 +39,7 @@ pub enum Cause {
     VolumeUnavailable,
     MountFailed,
     VolumeResize,
+    VolumeDegraded,
     NoNodes,
     NoRoom,
     DrainRefused,

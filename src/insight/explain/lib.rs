@@ -22,6 +22,7 @@ pub mod summaries;
 mod target;
 pub mod text;
 pub mod undelete;
+pub mod volumes;
 mod walk;
 
 #[cfg(test)]

@@ -87,6 +87,16 @@ fn has_empty_dir(pod: &serde_json::Value) -> bool {
         .is_some_and(|volumes| volumes.iter().any(|volume| volume.get("emptyDir").is_some()))
 }
 
+/// Whether a pod's agent has promised to stop it when it loses the masters.
+fn has_lease(state: &State, pod: &Stored) -> bool {
+    let lease =
+        state.get(&Key::new("leases.coordination.k8s.io", "kube-node-lease", pod.meta().field("spec.nodeName")));
+    lease.and_then(|lease| lease.to_value().ok()).is_some_and(|lease| {
+        let promised = lease["metadata"]["annotations"][placement::failover::PODS].as_str();
+        promised.is_some_and(|uids| uids.split(',').any(|uid| *uid == *pod.meta().uid))
+    })
+}
+
 pub(crate) async fn lose(
     world: &mut World<'_>,
     nodes: &[String],
@@ -105,11 +115,16 @@ pub(crate) async fn lose(
         }
         plan.notes.push(format!("The quorum holds: {quorum}."));
     }
-    if world.controllers.lose(&nodes).await.map_err(Status::internal)? {
+    let is_held = world.controllers.lose(&nodes).await.map_err(Status::internal)?;
+    if is_held {
         plan.obstacles.push("So many nodes fail at once that evictions are held, and no pod is replaced.".to_owned());
     }
     let placed = |state: &State| state.list(&"pods".into()).filter(|pod| place(pod).is_some()).count();
     world.controllers.skip(SOON_SECONDS);
+    let state = world.state();
+    let pods = nodes.iter().flat_map(|node| state.find(&"pods".into(), "", Term::node(&node.name)));
+    let leased: Vec<&Stored> = pods.map(AsRef::as_ref).filter(|pod| !is_held && has_lease(&state, pod)).collect();
+    world.remove_pods(&leased).await?;
     world.settle().await?;
     let soon = placed(&world.state());
     world.controllers.skip(LATER_SECONDS);
@@ -120,18 +135,18 @@ pub(crate) async fn lose(
 
     let view = Inspector::new(world.basis.state, &[], &Unrestricted, &Unrestricted, base::clock::now());
     let pods = nodes.iter().flat_map(|node| view.find(Term::node(&node.name)));
-    if pods.clone().any(|pod| pod.meta().controller().is_some_and(|owner| &*owner.kind == "StatefulSet")) {
-        plan.notes.push(
-            "A StatefulSet waits until its node is back or deleted. Failover leases are not simulated.".to_owned(),
-        );
+    let is_of_set = |pod: &Stored| pod.meta().controller().is_some_and(|owner| &*owner.kind == "StatefulSet");
+    if pods.clone().any(|pod| is_of_set(pod) && !has_lease(&state, pod)) {
+        plan.notes
+            .push("A StatefulSet waits until its node is back or deleted, unless it has a failover lease.".to_owned());
     }
-    let volumes = nodes.iter().flat_map(|node| view.find(Term::Label("volumes.barque/node", &node.name)));
-    let claim = |volume: &Stored| {
-        let claim = volume.to_value().ok()?["spec"]["claimRef"].take();
-        Some(format!("{}/{}", claim["namespace"].as_str()?, claim["name"].as_str()?))
-    };
-    let claims: Vec<String> =
-        volumes.filter(|one| one.key.resource.as_str() == "persistentvolumes").filter_map(claim).collect();
+    let mut affected = explain::volumes::all(&state);
+    affected.retain(|copies| copies.nodes.iter().any(|node| is_lost(node)));
+    let claims: Vec<String> = affected.iter().filter(|it| it.current.is_empty()).map(|it| it.name()).collect();
+    let surviving = affected.len() - claims.len();
+    plan.notes.extend(
+        (surviving > 0).then(|| format!("One current copy is left of {}.", counted(surviving, "replicated volume"))),
+    );
     if !claims.is_empty() {
         let is_visible = world.basis.access.allows("list", &Key::new("persistentvolumes", "", ""), "");
         let which = if is_visible { format!(": {}", names(&claims)) } else { String::new() };

@@ -145,4 +145,15 @@ impl<'a> World<'a> {
         }
         Ok(())
     }
+
+    /// Deletes pods without waiting for their nodes, as the leader does when their failover leases have run out.
+    pub async fn remove_pods(&mut self, pods: &[&state::Stored]) -> Result<(), Status> {
+        let (mut draft, at_once) =
+            (registry::Draft::new(), objects::lifecycle::DeleteOptions { grace: Some(0), ..Default::default() });
+        for pod in pods {
+            draft.allow_split();
+            draft.delete(pod, &at_once, base::clock::now()).map_err(Status::internal)?;
+        }
+        draft.commit(&self.store).await.map(drop).map_err(Status::internal)
+    }
 }

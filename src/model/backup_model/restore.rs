@@ -102,10 +102,14 @@ impl Restore {
 /// What a record keeps of a claim, to create another one like it.
 pub fn template(claim: &PersistentVolumeClaim) -> Value {
     let spec = claim.spec.clone().unwrap_or_default();
+    let mut metadata = json!({"labels": claim.metadata.labels});
+    if let Some(count) = placement::claims::replicas::requested(claim) {
+        metadata["annotations"][placement::claims::REPLICAS] = json!(count);
+    }
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": {"labels": claim.metadata.labels},
+        "metadata": metadata,
         "spec": {
             "accessModes": spec.access_modes,
             "resources": spec.resources,

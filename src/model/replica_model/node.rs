@@ -67,7 +67,8 @@ pub enum Action {
 /// The next step of `node`; `None` while it has nothing to do.
 pub fn decide(node: &str, record: &Record, local: &LocalState) -> Option<Action> {
     let is_primary = node == record.primary.node;
-    let is_registered = record.replica(node).is_some_and(|it| it.attachment == Some(local.attachment));
+    let is_registered = record.replica(node).is_some_and(|it| it.attachment == Some(local.attachment))
+        && (is_primary || record.phase != Phase::Retired);
     let Some(device) = &local.device else { return without_device(node, record, local, is_registered) };
     // Deleted files last as long as the device, and may be the only copy.
     let is_dispensable = match record.phase {
@@ -89,9 +90,21 @@ pub fn decide(node: &str, record: &Record, local: &LocalState) -> Option<Action>
     }
 }
 
+/// Whether the primary's node has no data that it could serve.
+pub fn has_lost_data(record: &Record, local: &LocalState) -> bool {
+    !matches!(record.phase, Phase::Adopting | Phase::Retired)
+        && local.device.as_ref().map_or(!local.has_data, |device| !is_usable(record, local, device))
+}
+
+fn is_usable(record: &Record, local: &LocalState, device: &Status) -> bool {
+    device.disk >= DiskState::Consistent && local.pairing >= record.last_synced
+}
+
 fn without_device(node: &str, record: &Record, local: &LocalState, is_registered: bool) -> Option<Action> {
     if local.is_stopping {
         None
+    } else if record.phase == Phase::Retired {
+        (local.has_data && node != record.primary.node).then_some(Action::Delete)
     } else if record.replica(node).is_none() {
         // A stale copy is better than none, until its successor is complete.
         (local.has_data && matches!(record.phase, Phase::InSync(_))).then_some(Action::Delete)
@@ -121,18 +134,20 @@ fn step_down(local: &LocalState, device: &Status) -> Option<Action> {
 
 fn as_primary(record: &Record, local: &LocalState, device: &Status, has_connected: bool) -> Option<Action> {
     let fence = disconnect(device).or(Some(Action::Request(Request::Fence)));
-    let is_usable = device.disk >= DiskState::Consistent && local.pairing >= record.last_synced;
     match record.phase {
         Phase::Adopting if device.is_primary => fence,
         Phase::Adopting => Some(Action::Promote),
-        _ if !is_usable => None,
+        Phase::Retired => device.is_suspended.then_some(Action::Resume),
+        _ if !is_usable(record, local, device) => None,
         Phase::Single if !device.is_primary => Some(Action::Promote),
         Phase::Single if device.is_suspended => Some(Action::Resume),
         Phase::Single if !local.is_published => Some(Action::Publish),
+        Phase::Single if record.is_retiring && local.has_data => Some(Action::Request(Request::Retire)),
         Phase::Single => record.is_secondary_ready.then_some(Action::Request(Request::Pair)),
         // Only the secondary knows whether writes were acknowledged without this disk.
         _ if record.primary.has_crashed => None,
         _ if !local.is_published || device.is_suspended || record.secondary.has_crashed => fence,
+        _ if record.is_retiring && local.has_data => fence,
         Phase::Syncing(pairing) if !has_connected => Some(Action::Connect(pairing)),
         phase => match (device.connection, device.peer_disk) {
             (Connection::Connected, Some(DiskState::UpToDate)) => {

@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 /// For how long a secondary's node must be down before its replica is rebuilt on another.
 pub const REBUILD_AFTER: Duration = Duration::from_secs(600);
 /// After this many pairings in a row without success, all blocks are compared: DRBD refuses peers whose history it lost.
 const PAIRINGS_MAX: u32 = 3;
 
 /// Orders the records of one volume. Every change raises it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Version {
     /// The cluster's epoch, which grows when the masters are restored.
     pub epoch: u64,
@@ -17,8 +20,15 @@ pub struct Version {
     pub number: u64,
 }
 
+impl Version {
+    fn next(self, epoch: u64) -> Self {
+        Self { epoch, number: self.number.saturating_add(1) }
+    }
+}
+
 /// Which replicas have every acknowledged write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Phase {
     /// The primary's data is taken as it is: the volume is new, or an administrator has accepted a loss.
     Adopting,
@@ -28,20 +38,23 @@ pub enum Phase {
     Syncing(Version),
     /// Both are current, through this pairing.
     InSync(Version),
+    /// The volume is an ordinary local one again. The record stays, so that a later one has a higher version.
+    Retired,
 }
 
 impl Phase {
     /// The pairing, if the replicas may connect.
     pub fn pairing(self) -> Option<Version> {
         match self {
-            Self::Adopting | Self::Single => None,
+            Self::Adopting | Self::Single | Self::Retired => None,
             Self::Syncing(pairing) | Self::InSync(pairing) => Some(pairing),
         }
     }
 }
 
 /// One copy of the data.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Replica {
     /// Its node.
     pub node: String,
@@ -50,16 +63,20 @@ pub struct Replica {
     /// Whether an attachment has ended uncleanly since the pairing began. A power loss, a disk error and a restored
     /// snapshot all look like that, and each can leave it without acknowledged writes.
     pub has_crashed: bool,
+    /// An attachment that has ended cleanly in the phase [`Phase::InSync`]. No later one writes before that phase ends, so
+    /// it still counts if the node has stopped again before it could attach.
+    last_clean: Option<u64>,
 }
 
 impl Replica {
     fn on(node: &str) -> Self {
-        Self { node: node.to_owned(), attachment: None, has_crashed: false }
+        Self { node: node.to_owned(), attachment: None, has_crashed: false, last_clean: None }
     }
 }
 
 /// What a node asks for. It is granted only if the record is still the one that the node has saved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Request {
     /// The node is about to attach its disk.
     Register {
@@ -80,10 +97,13 @@ pub enum Request {
     TakeOver,
     /// The secondary has disconnected, and has nothing that the crashed primary lacks.
     Yield,
+    /// The primary writes alone, and needs the other copy no longer.
+    Retire,
 }
 
 /// The state of one volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Record {
     /// Its version.
     pub version: Version,
@@ -97,6 +117,8 @@ pub struct Record {
     pub is_secondary_ready: bool,
     /// Whether the leader has asked the secondary to take over.
     pub is_failing_over: bool,
+    /// Whether the volume is to become a local one.
+    pub is_retiring: bool,
     /// Whether the next resynchronization compares all blocks, because DRBD's bitmap may be incomplete.
     pub needs_full_sync: bool,
     /// The last pairing that was in sync. A node whose saved pairing is older was restored from a snapshot.
@@ -117,6 +139,7 @@ impl Record {
             phase: Phase::Adopting,
             is_secondary_ready: false,
             is_failing_over: false,
+            is_retiring: false,
             needs_full_sync: true,
             last_synced: None,
             pairings_since_sync: 0,
@@ -145,9 +168,12 @@ impl Record {
         let (is_primary, is_paired) = (node == self.primary.node, self.phase.pairing().is_some());
         let has_primary_crashed = is_paired && self.primary.has_crashed;
         match (request, is_primary, self.phase) {
+            (_, _, Phase::Retired) => return None,
             (Request::Register { attachment, last_clean }, ..) => {
                 let replica = if is_primary { &mut next.primary } else { &mut next.secondary };
-                replica.has_crashed |= last_clean.is_none() || last_clean != replica.attachment;
+                replica.has_crashed |=
+                    last_clean.is_none() || ![replica.attachment, replica.last_clean].contains(&last_clean);
+                replica.last_clean = last_clean.filter(|_| matches!(self.phase, Phase::InSync(_)));
                 replica.attachment = Some(attachment);
                 next.needs_full_sync |= replica.has_crashed;
                 next.is_secondary_ready &= is_primary;
@@ -169,6 +195,7 @@ impl Record {
                 next.enter(Phase::Single);
             }
             (Request::Yield, false, _) if has_primary_crashed => next.enter(Phase::Single),
+            (Request::Retire, true, Phase::Single) if self.is_retiring => next.enter(Phase::Retired),
             _ => return None,
         }
         Some(next)
@@ -194,15 +221,33 @@ impl Record {
         Some(next)
     }
 
+    /// The record after a user has asked for one copy, or for two again; `None` if nothing changes.
+    pub fn with_retirement(&self, epoch: u64, is_retiring: bool) -> Option<Self> {
+        match self.phase {
+            Phase::Adopting if is_retiring => self.retired(epoch),
+            phase if phase == Phase::Retired || is_retiring == self.is_retiring => None,
+            _ => Some(Self { is_retiring, ..self.successor(epoch)? }),
+        }
+    }
+
+    /// Ends the replication without the primary's consent, as for a deleted volume.
+    pub fn retired(&self, epoch: u64) -> Option<Self> {
+        let mut next = self.successor(epoch)?;
+        next.enter(Phase::Retired);
+        Some(next)
+    }
+
+    /// The successor of a retired record. It keeps its epoch, so restored masters still wait for reports.
+    pub fn revived(&self, primary: &str, secondary: &str) -> Self {
+        Self { version: self.version.next(self.version.epoch), ..Self::new(0, primary, secondary) }
+    }
+
     /// The record after an administrator has chosen the data on `node`, whatever it lacks; `None` if that has no
     /// replica. The administrator makes sure that no other node is writing.
     pub fn with_accepted_loss(&self, epoch: u64, node: &str) -> Option<Self> {
         self.replica(node)?;
         let other = if node == self.primary.node { &self.secondary } else { &self.primary };
-        Some(Self {
-            version: Version { epoch, number: self.version.number + 1 },
-            ..Self::new(epoch, node, &other.node)
-        })
+        Some(Self { version: self.version.next(epoch), ..Self::new(epoch, node, &other.node) })
     }
 
     /// The record of restored masters after a node has reported the one that it has saved; `None` if nothing changes.
@@ -210,30 +255,42 @@ impl Record {
     /// Data moves only after its primary has saved a newer record, and a takeover only counts once the secondary has. So
     /// a record is the newest that matters when both of its nodes have reported none that is newer.
     pub fn with_report(&self, epoch: u64, node: &str, saved: Option<&Self>) -> Option<Self> {
-        if self.is_verified(epoch) {
+        if self.is_verified(epoch) || self.replica(node).is_none() {
             return None;
         }
         let mut nodes = if self.reports.0 == epoch { self.reports.1.clone() } else { BTreeSet::new() };
         nodes.insert(node.to_owned());
         let mut next = saved.filter(|saved| saved.version > self.version).unwrap_or(self).clone();
-        if nodes.contains(&next.primary.node) && nodes.contains(&next.secondary.node) {
-            (next.version, next.reports) = (Version { epoch, number: next.version.number + 1 }, Default::default());
+        if nodes.contains(&next.primary.node) && (next.phase == Phase::Retired || nodes.contains(&next.secondary.node))
+        {
+            (next.version, next.reports) = (next.version.next(epoch), Default::default());
         } else {
             next.reports = (epoch, nodes);
         }
         Some(next).filter(|next| next != self)
     }
 
-    fn has_current_secondary(&self) -> bool {
+    /// Whether the secondary may have a mixture of old and new blocks.
+    pub fn was_partly_overwritten(&self) -> bool {
+        self.pairings_since_sync > 0
+    }
+
+    /// Whether restored masters still wait for a node's report.
+    pub fn awaits_report(&self) -> bool {
+        !self.reports.1.is_empty()
+    }
+
+    /// Whether the secondary has every acknowledged write.
+    pub fn has_current_secondary(&self) -> bool {
         matches!(self.phase, Phase::InSync(_)) && !self.secondary.has_crashed
     }
 
     fn successor(&self, epoch: u64) -> Option<Self> {
-        let version = Version { epoch, number: self.version.number + 1 };
-        self.is_verified(epoch).then(|| Self { version, ..self.clone() })
+        self.is_verified(epoch).then(|| Self { version: self.version.next(epoch), ..self.clone() })
     }
 
     fn enter(&mut self, phase: Phase) {
         (self.phase, self.is_secondary_ready, self.is_failing_over) = (phase, false, false);
+        (self.primary.last_clean, self.secondary.last_clean) = (None, None);
     }
 }

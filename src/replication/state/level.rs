@@ -13,7 +13,8 @@
 ///
 /// 1. Release 0.1.0; without a record a cluster is at this level.
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
-/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`] and [`BACKUP_STORE`].
+/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`] and
+///    [`REPLICATED_VOLUMES`].
 pub const LEVEL: u32 = 3;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -41,6 +42,9 @@ pub const RUNTIME_HANDLERS: u32 = 3;
 
 /// The level from which backups to a store can be enabled. Older masters would neither run them nor serve the nodes.
 pub const BACKUP_STORE: u32 = 3;
+
+/// The level from which volumes are replicated. Older masters would not answer their nodes.
+pub const REPLICATED_VOLUMES: u32 = 3;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

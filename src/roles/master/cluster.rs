@@ -210,6 +210,7 @@ impl Cluster for Serving {
         if let Some(overview) = registry::backups::overview(&state) {
             shown["backup_store"] = json!(overview.facts(base::clock::now()));
         }
+        shown["volumes"] = json!(explain::volumes::facts(&state));
         shown["serving_authority"] = json!(self.authority.serving().and_then(|serving| serving.hash()).ok());
         shown["replaces_keys"] = json!(authorities::read(&state).is_some_and(|record| record.replacing));
         if let Some(facts) = self.holder.facts() {
@@ -307,6 +308,12 @@ impl Cluster for Serving {
         let health = facts.map(|facts| health::exposition(&facts, &self.id, base::clock::now())).unwrap_or_default();
         let store =
             health::backup_store_exposition(registry::backups::overview(&self.store.current()), base::clock::now());
-        self.consensus.metrics() + &state_size::metrics(&self.store) + &self.disk.metrics() + &health + &store
+        let volumes = health::volume_exposition(&explain::volumes::all(&self.store.current()));
+        self.consensus.metrics()
+            + &state_size::metrics(&self.store)
+            + &self.disk.metrics()
+            + &health
+            + &store
+            + &volumes
     }
 }

@@ -325,6 +325,7 @@ async fn serve(
             store: store.clone(),
             consensus: Arc::clone(&consensus),
             liveness,
+            epoch: identity::Epoch::of_cluster(&record.cluster).number(),
             node_grace: options.node_grace,
             network: options.network,
             observed,

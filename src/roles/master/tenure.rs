@@ -29,6 +29,8 @@ pub struct Dependencies {
     pub consensus: Arc<Consensus>,
     /// The heartbeats of nodes, which consensus records.
     pub liveness: Arc<Liveness>,
+    /// The number of the cluster's epoch.
+    pub epoch: u64,
     /// How long a node may be without a heartbeat.
     pub node_grace: Duration,
     /// Address ranges of a new cluster.
@@ -104,6 +106,7 @@ fn start(dependencies: &Dependencies, published: Published, token: Token, stoppi
     );
     options.data_keys = Some(Arc::clone(&dependencies.data_keys));
     options.signer = Some(dependencies.authority.clone());
+    options.epoch = dependencies.epoch;
     options.node_grace = dependencies.node_grace;
     options.network = dependencies.network;
     options.master_urls = Arc::new(move || members.api_urls());

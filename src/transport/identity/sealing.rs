@@ -70,6 +70,18 @@ impl Seal {
         Ok([nonce.as_slice(), &text].concat())
     }
 
+    /// A secret that every master derives alike for a `context`: the cipher's key stream for the hash of that.
+    ///
+    /// # Errors
+    /// [`Error::Seal`] without a key.
+    pub fn secret_for(&self, context: &str) -> Result<u128, Error> {
+        let (hash, mut secret) = (ring::digest::digest(&ring::digest::SHA256, context.as_bytes()), [0; 16]);
+        let (keys, nonce) = (self.keys(), hash.as_ref().first_chunk().copied().map(Nonce::assume_unique_for_key));
+        let (key, nonce) = keys.first().zip(nonce).ok_or(Error::Seal("no key is available"))?;
+        let sealed = key.seal_in_place_separate_tag(nonce, Aad::empty(), &mut secret);
+        sealed.map(|_| u128::from_be_bytes(secret)).map_err(|_| Error::Seal("key derivation failed"))
+    }
+
     /// Opens what [`seal`](Self::seal) made under the same context.
     ///
     /// # Errors

@@ -34,6 +34,7 @@ mod pod_secrets;
 mod pod_workers;
 mod pressure;
 mod probes;
+mod replica_host;
 mod reservation;
 mod run;
 mod runtime_cache;

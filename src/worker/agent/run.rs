@@ -128,7 +128,7 @@ pub fn run(
                 let renewing = renew_certificates(node, client.clone(), certificates, authorities, stopping.clone());
                 tasks.spawn("certificates", renewing);
             }
-            volumes::spawn_tasks(&context.volumes, tasks, &floor, &stopping);
+            volumes::spawn_tasks(&context.volumes, context.clone(), tasks, &floor, &stopping);
             tasks.spawn("backups", Box::pin(crate::backups::perform_runs(context.clone())));
             let network = Arc::new(network_context(&context));
             tasks.spawn("network", pod_network::maintain(network.clone(), floor.clone(), stopping.clone()));

@@ -285,6 +285,19 @@ impl PodNetwork {
         }
     }
 
+    /// The address for traffic between machines that has no encryption of its own: `plain`, or with encryption the
+    /// machine's end of the link to its router. `None` until the router knows which.
+    pub fn private_address(&self, plain: IpAddr) -> Option<IpAddr> {
+        let phase = self.encryption_report.borrow().as_ref().map(|it| it.as_ref().map(|report| report.phase));
+        match &*self.mode.borrow() {
+            Mode::Routed(routed) if phase? == Some(pod_encryption::Phase::Required) => {
+                Some(routed.settings.uplink().into())
+            }
+            Mode::Pending(_) => None,
+            _ => Some(plain),
+        }
+    }
+
     /// Takes the local address from an existing router, so that a restart of the agent changes no address in the status
     /// of the Node or its pods.
     pub fn inherit_local_address(&self, cluster: &str, node: &str, address: IpAddr) {

@@ -144,7 +144,7 @@ impl Settings {
         self.pods.hosts().next().unwrap_or_else(|| self.pods.network())
     }
 
-    fn uplink(&self) -> Ipv4Addr {
+    pub fn uplink(&self) -> Ipv4Addr {
         self.pods.hosts().last().unwrap_or_else(|| self.pods.network())
     }
 }

@@ -107,6 +107,9 @@ impl<'a> BackupVolume<'a> {
         let mut checks = tokio::time::interval(AWAITED_INTERVAL);
         loop {
             checks.tick().await;
+            if let Err(reason) = self.context.local.resolve(local) {
+                return reason;
+            }
             let is_awaited = self.context.local.awaited().borrow().contains(&local.name);
             if is_awaited && self.in_use().await.is_ok_and(|used| !used.contains(&local.name)) {
                 return "it was stopped for a VolumeSnapshot, and is tried again afterwards".to_owned();
@@ -131,6 +134,7 @@ impl<'a> BackupVolume<'a> {
         if self.local.is_none() && self.source(pods).await.ok().as_ref() != Some(source) {
             return Err(POD_STOPPED.to_owned());
         }
+        self.local.iter().try_for_each(|local| self.context.local.resolve(local).map(drop))?;
         match &self.frozen {
             Ok(_) => Ok((Consistency::Snapshot, None)),
             Err(_) if self.idle_since == Some(self.context.local.mounts()) => Ok((Consistency::Idle, None)),

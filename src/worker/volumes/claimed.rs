@@ -54,18 +54,33 @@ impl ClaimedVolumes {
     fn read_all(folder: &PodFolders, but: Option<&str>) -> io::Result<Vec<Self>> {
         let (mut all, but) = (Vec::new(), but.map(|uid| folder.claimed_volumes_file(uid)));
         for file in folder.claimed_volumes_files()?.into_iter().filter(|file| Some(file) != but.as_ref()) {
-            match fs::read(&file) {
-                Ok(bytes) => all.push(views::from_bytes(&bytes)?),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
+            all.extend(Self::read_file(&file)?);
         }
         Ok(all)
+    }
+
+    fn read_file(file: &Path) -> io::Result<Option<Self>> {
+        match fs::read(file) {
+            Ok(bytes) => Ok(Some(views::from_bytes(&bytes)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The local volumes that pods of this node use.
     pub fn in_use(folder: &PodFolders) -> io::Result<BTreeSet<String>> {
         Ok(Self::read_all(folder, None)?.iter().flat_map(Self::local).collect())
+    }
+
+    /// The uids of the pods that use a local volume.
+    pub fn users(folder: &PodFolders, volume: &str) -> io::Result<Vec<String>> {
+        let mut users = Vec::new();
+        for file in folder.claimed_volumes_files()? {
+            if Self::read_file(&file)?.is_some_and(|pod| pod.local().any(|name| name == volume)) {
+                users.extend(file.parent().and_then(Path::file_name).map(|uid| uid.to_string_lossy().into_owned()));
+            }
+        }
+        Ok(users)
     }
 
     /// The volumes of drivers and NFS servers that pods of this node use, as a Node's status names them; without those of one pod.

@@ -1,6 +1,7 @@
 //! The volumes that a pod gets from the cluster: found in the API, made available on this node, recorded (`claimed.rs`), and taken
 //! from the pod when it has ended.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::blocking;
@@ -58,7 +59,7 @@ pub fn set_up_claims<'a>(context: &'a Context, pod: &'a Pod) -> BoxFuture<'a, Re
                     return Err(failed(volume, reason));
                 }
                 None => own_volume(&pod_ref, volume),
-                Some(claim) => match find(context, &pod_ref, &claim.name).await {
+                Some(claim) => match find_served(context, &pod_ref, &claim.name).await {
                     Ok(found) => found,
                     // No master answers: what was found before still holds, for a claim never changes its volume.
                     Err(reason) => match known {
@@ -157,17 +158,36 @@ pub fn take_back_claims<'a>(context: &'a Context, uid: &'a str) -> BoxFuture<'a,
     })
 }
 
-/// Whether the servers of a container's volumes answer. Whoever touches a dead one's files waits for ever, the container engine as
-/// well.
+/// The devices of a pod's replicated volumes, to hold while a container starts: a deposed primary then waits until it can
+/// kill that container.
 ///
 /// # Errors
-/// With a message that names the server.
-pub async fn check_servers(context: &Context, pod: &Pod, container: &Container) -> Result<(), String> {
+/// When this node does not serve one of them.
+pub fn hold_replicas(context: &Context, pod: &Pod) -> Result<Vec<Arc<str>>, String> {
+    if claims::of_pod(pod).next().is_none() {
+        return Ok(Vec::new());
+    }
+    let recorded = ClaimedVolumes::read(&context.folders, pod.metadata.uid.as_deref().unwrap_or_default());
+    let local = recorded.0.values().filter_map(|claimed| LocalVolume::of(&claimed.volume)?.ok());
+    local.filter_map(|it| context.local.replica_device(&it.name, it.is_replicated).transpose()).collect()
+}
+
+/// Checks that the servers of a container's volumes answer: the container engine would wait for a dead one indefinitely.
+/// Also mounts replicated volumes again that another node has served meanwhile.
+///
+/// # Errors
+/// With a message that names the server or the volume.
+pub async fn check_available(context: &Context, pod: &Pod, container: &Container) -> Result<(), String> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     if !view::spec(pod).volumes.iter().flatten().any(|volume| is_provided(pod, volume)) {
         return Ok(());
     }
     let recorded = ClaimedVolumes::read(&context.folders, uid);
+    for local in recorded.0.values().filter_map(|claimed| LocalVolume::of(&claimed.volume)?.ok()) {
+        if local.is_replicated {
+            Box::pin(context.local.mount(&LocalVolume { is_growing: false, ..local })).await?;
+        }
+    }
     for mount in container.volume_mounts.iter().flatten() {
         let Some(claimed) = recorded.0.get(&mount.name) else { continue };
         if let Some(source) = claimed.volume.spec.as_ref().and_then(|spec| spec.nfs.as_ref()) {
@@ -276,6 +296,19 @@ fn own_volume(pod: &PodRef, volume: &Volume) -> PersistentVolume {
     let mut own = PersistentVolume { spec: Some(spec), ..PersistentVolume::default() };
     own.metadata.name = Some(volume.name.clone());
     own
+}
+
+/// As [`find`], once this node serves a replicated volume. The pod waits before it is recorded as a user, because that would
+/// keep the former mount of a volume that is being converted.
+async fn find_served(context: &Context, pod: &PodRef, name: &str) -> Result<PersistentVolume, String> {
+    let found = find(context, pod, name).await?;
+    match LocalVolume::of(&found) {
+        Some(Ok(local)) if local.is_replicated && local.is_made && context.local.resolve(&local).is_err() => {
+            context.local.await_replica(&local).await?;
+            find(context, pod, name).await
+        }
+        _ => Ok(found),
+    }
 }
 
 /// The volume that a claim is bound to.

@@ -46,6 +46,14 @@ pub struct Context {
     pub(crate) drivers: Drivers,
     /// The NFS and CSI mounts that are about to be unmounted. Each attempt sends its path again.
     pub(crate) unmounting: broadcast::Sender<PathBuf>,
+    /// The version of DRBD, once it is known that this node can have replicas.
+    pub(crate) drbd: watch::Sender<Option<String>>,
+    /// Whether the machine is shutting down, and its pods have stopped.
+    pub(crate) stops_replicas: watch::Sender<bool>,
+    /// Has a receiver for each replica that is attached.
+    pub(crate) attached_replicas: watch::Sender<()>,
+    /// Whether no other node shares this machine.
+    owns_machine: bool,
     /// One lock for the volume files of each pod, by uid.
     files: NamedLocks,
 }
@@ -58,7 +66,23 @@ impl Context {
             None => Place::own(&options.dir),
         };
         let local = LocalVolumes::open(place, options.volumes_bytes, options.share, options.engine_shares_mounts).await;
-        Self::new(options, local, folders, client, events)
+        let context = Self::new(options, local, folders, client, events);
+        Box::pin(context.probe_drbd()).await;
+        context
+    }
+
+    pub(crate) async fn probe_drbd(&self) {
+        if self.owns_machine
+            && self.local.unlimited_because().is_none()
+            && let Ok(version) = crate::drbd::drbd_version().await
+        {
+            self.drbd.send_replace(Some(version));
+        }
+    }
+
+    /// The version of DRBD, if this node can have replicas.
+    pub fn drbd(&self) -> watch::Receiver<Option<String>> {
+        self.drbd.subscribe()
     }
 
     /// As [`Self::open`] without any access to the machine, for a node that sets up no volumes.
@@ -75,9 +99,23 @@ impl Context {
         events: EventRecorder,
     ) -> Self {
         let drivers = Drivers::new(options.kubelet_dir);
-        let Options { node, to_agents, .. } = options;
+        let Options { node, to_agents, share, .. } = options;
         let unmounting = broadcast::Sender::new(16);
-        Self { node, to_agents, client, events, folders, local, drivers, unmounting, files: NamedLocks::default() }
+        Self {
+            node,
+            to_agents,
+            client,
+            events,
+            folders,
+            local,
+            drivers,
+            unmounting,
+            drbd: watch::Sender::default(),
+            stops_replicas: watch::Sender::default(),
+            attached_replicas: watch::Sender::default(),
+            owns_machine: share <= 1,
+            files: NamedLocks::default(),
+        }
     }
 
     /// The bytes that local volumes may take in all. May block.

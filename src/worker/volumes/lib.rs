@@ -1,5 +1,5 @@
 //! The volumes of a node: the files and mounts of its pods, which cannot lead out of a volume; local volumes with their
-//! snapshots and moves (`local`); NFS; and storage drivers ([`csi`]).
+//! snapshots and moves (`local`); their replicas; NFS; and storage drivers ([`csi`]).
 //!
 //! [`Context`] is all that this crate knows of the agent. Not here: fetching ConfigMaps, Secrets and tokens
 //! (`pods::config`), and mounting into containers, which the engine does.
@@ -12,6 +12,7 @@ mod cleanup;
 mod container_mounts;
 mod context;
 pub mod csi;
+mod drbd;
 mod env_files;
 mod group;
 mod local;
@@ -29,6 +30,7 @@ mod programs;
 mod provide;
 mod receive;
 mod reclaim;
+mod replicas;
 mod selinux;
 mod setup;
 mod snapshots;
@@ -37,10 +39,11 @@ mod tree;
 
 pub use backups::BackupVolume;
 pub use claimed::has_remote_volumes;
-pub use claims::{check_servers, release_claims, report_attached, set_up_claims, take_back_claims};
+pub use claims::{check_available, hold_replicas, release_claims, report_attached, set_up_claims, take_back_claims};
 pub use cleanup::{delete_memory_volumes, mount_points, unmount_local_volumes, unmount_subpaths, unmount_volumes};
 pub use container_mounts::container_mounts;
 pub use context::{Context, Options};
+pub use drbd::drbd_version;
 pub use env_files::read_env_files;
 pub use local::{ARCHIVE_PREFIX, Scratch};
 pub use locations::{Backing, Location, locations};
@@ -49,6 +52,7 @@ pub use payload::is_refreshed;
 pub use pod_files::{managed_file, read_termination_message, termination_message_file};
 pub use pod_folders::PodFolders;
 pub use receive::receive;
+pub use replicas::{ReplicaHost, stop_replicas};
 pub use selinux::label_volumes;
 pub use setup::{VolumeError, are_set_up, check_sources, device, refresh, set_up};
 
@@ -56,10 +60,18 @@ use base::{Stopping, TaskGroup};
 use client::RevisionFloor;
 use std::sync::Arc;
 
-/// Starts the tasks that expand, delete, move and snapshot local volumes, and that register drivers. They run until
+/// Starts the tasks that expand, delete, move, replicate and snapshot local volumes, and that register drivers. They run until
 /// `stopping`.
-pub fn spawn_tasks(context: &Arc<Context>, tasks: &TaskGroup, floor: &RevisionFloor, stopping: &Stopping) {
-    let local = reclaim::watch_volumes(context, floor.clone(), stopping);
+pub fn spawn_tasks(
+    context: &Arc<Context>,
+    host: Arc<dyn ReplicaHost>,
+    tasks: &TaskGroup,
+    floor: &RevisionFloor,
+    stopping: &Stopping,
+) {
+    let local = reclaim::watch_volumes(context, placement::claims::NODE_LABEL, floor.clone(), stopping);
+    let replicating = replicas::run(context.clone(), host, local.clone(), floor.clone(), stopping.clone());
+    tasks.spawn_critical("replicas", Box::pin(replicating));
     tasks.spawn("volumes", reclaim::reclaim(context.clone(), local.clone(), stopping.clone()));
     tasks.spawn("moves", moves::move_volumes(context.clone(), local.clone(), stopping.clone()));
     tasks.spawn("snapshots", snapshots::keep_snapshots(context.clone(), local, floor.clone(), stopping.clone()));

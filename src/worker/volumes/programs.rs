@@ -17,12 +17,17 @@ pub(crate) struct Finished {
 
 /// Runs a program to its end, whatever its exit code.
 pub(crate) async fn finish(program: &str, arguments: &[&str]) -> Result<Finished, String> {
-    finish_within(DEADLINE, program, arguments).await
+    finish_within(DEADLINE, program, arguments, Stdio::null()).await
 }
 
-async fn finish_within(deadline: Duration, program: &str, arguments: &[&str]) -> Result<Finished, String> {
+async fn finish_within(
+    deadline: Duration,
+    program: &str,
+    arguments: &[&str],
+    input: Stdio,
+) -> Result<Finished, String> {
     let mut command = Command::new(program);
-    command.args(arguments).env("LC_ALL", "C").kill_on_drop(true).stdin(Stdio::null());
+    command.args(arguments).env("LC_ALL", "C").kill_on_drop(true).stdin(input);
     let running = base::within(deadline, format!("the program {program}"), command.output());
     let output = match running.await.map_err(|error| error.to_string())? {
         Ok(output) => output,
@@ -46,7 +51,16 @@ pub(crate) async fn run(program: &str, arguments: &[&str]) -> Result<String, Str
 
 /// As [`run`], for a program that may take less or more time.
 pub(crate) async fn run_within(deadline: Duration, program: &str, arguments: &[&str]) -> Result<String, String> {
-    let finished = finish_within(deadline, program, arguments).await?;
+    output_of(program, finish_within(deadline, program, arguments, Stdio::null()).await?)
+}
+
+/// As [`run`]. The program inherits a locked file, so the lock lasts until it exits, even if the agent dies.
+pub(crate) async fn run_locked(lock: &std::fs::File, program: &str, arguments: &[&str]) -> Result<String, String> {
+    let input = lock.try_clone().map_err(|error| format!("{program}: {error}"))?;
+    output_of(program, finish_within(DEADLINE, program, arguments, input.into()).await?)
+}
+
+fn output_of(program: &str, finished: Finished) -> Result<String, String> {
     if finished.code == 0 {
         return Ok(finished.output);
     }
@@ -60,6 +74,8 @@ fn package(program: &str) -> &'static str {
         "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
         "mkfs.ext4" | "e2fsck" | "resize2fs" => "e2fsprogs",
         "dmsetup" => "dmsetup",
+        "drbdsetup" | "drbdmeta" => "drbd-utils",
+        "modinfo" | "modprobe" => "kmod",
         _ => "util-linux",
     }
 }

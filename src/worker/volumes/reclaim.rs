@@ -21,20 +21,21 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// How often volumes that are plain folders are measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// This node's local volumes, as the API has them.
+/// The volumes that name this node in a label.
 pub(crate) fn watch_volumes(
     context: &Context,
+    label: &str,
     floor: RevisionFloor,
     stopping: &Stopping,
 ) -> Reflector<PersistentVolume> {
-    let label = claims::NODE_LABEL.replace('/', "%2F");
+    let label = label.replace('/', "%2F");
     let path = format!("/api/v1/persistentvolumes?labelSelector={label}%3D{}", context.node);
     Reflector::start((*context.client).clone(), ListWatch { path, floor }, stopping, views::from_value)
 }
 
 /// Puts away the data of deleted volumes until `stopping`.
 pub(crate) async fn reclaim(context: Arc<Context>, reflector: Reflector<PersistentVolume>, stopping: Stopping) {
-    let mut changes = reflector.subscribe();
+    let (mut changes, mut replicas) = (reflector.subscribe(), context.local.replica_changes());
     let mut measured: Option<Instant> = None;
     loop {
         let list = reflector.snapshot();
@@ -73,6 +74,7 @@ pub(crate) async fn reclaim(context: Arc<Context>, reflector: Reflector<Persiste
         tokio::select! {
             () = stopping.stopped() => return,
             changed = changes.changed() => if changed.is_err() { return },
+            Ok(()) = replicas.changed() => {}
             () = tokio::time::sleep(INTERVAL) => {}
         }
     }
@@ -94,7 +96,10 @@ async fn grow(context: &Context, volume: &PersistentVolume) -> Result<(), String
     let Some(Ok(local)) = LocalVolume::of(volume).filter(|_| volume.metadata.deletion_timestamp.is_none()) else {
         return Ok(());
     };
-    context.local.keep(&local).await?;
+    // An older image among the deleted ones must not take the place of a replica's.
+    if claims::replicas::active(volume).is_none_or(|it| it.record.phase == replica_model::Phase::Adopting) {
+        context.local.keep(&local).await?;
+    }
     if local.is_growing && context.local.grow(&local).await? {
         record_size(context, volume, local.bytes).await?;
     }
@@ -104,13 +109,14 @@ async fn grow(context: &Context, volume: &PersistentVolume) -> Result<(), String
 /// Puts the data of volumes away that this node has given to another one. What only the cluster says is not enough: it may have been
 /// restored to a moment before they came here.
 async fn put_moved_away(context: &Context, known: &BTreeSet<String>) {
-    for name in context.local.names().difference(known) {
+    for name in context.local.names().difference(known).filter(|name| context.local.moved_to(name).is_some()) {
         let found = context.client.get(&format!("/api/v1/persistentvolumes/{name}")).await;
         let Ok(Ok(volume)) = found.map(views::from_value::<PersistentVolume>) else { continue };
         let is_elsewhere = claims::local_node(&volume).is_some_and(|node| node != context.node);
         let comes = claims::move_of(&volume).is_some_and(|(to, _)| to == context.node);
-        let was_given = context.local.moved_to(name).is_some();
-        if let Some(Ok(local)) = LocalVolume::of(&volume).filter(|_| is_elsewhere && !comes && was_given) {
+        if let Some(Ok(local)) =
+            LocalVolume::of(&volume).filter(|_| is_elsewhere && !comes && context.local.moved_to(name).is_some())
+        {
             context.local.forget_sent(name);
             match context.local.soft_delete(local).await {
                 Ok(()) => {
@@ -131,6 +137,9 @@ async fn end(context: &Context, volume: &PersistentVolume) -> Result<(), String>
     // Others may still need it: the claim that is bound to it, or a snapshot.
     if volume.metadata.deletion_timestamp.is_none() || finalizers.is_empty() || !is_last {
         return Ok(());
+    }
+    if claims::replicas::active(volume).is_some() {
+        return Err("its replication has not ended yet".to_owned());
     }
     let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     match LocalVolume::of(volume) {

@@ -25,6 +25,7 @@ fn rules_fire_for_faults_and_not_for_a_healthy_cluster() {
 
 #[test]
 fn a_leader_serves_every_metric_that_a_rule_names() {
+    require!(testkit::precondition::kubectl().is_some(), "kubectl");
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "a", "127.0.0.1", None);
     let _master = place.start_ready();
@@ -33,6 +34,13 @@ fn a_leader_serves_every_metric_that_a_rule_names() {
     place.kubeconfig(&kubeconfig, &[&place.api]);
     let [store, kubeconfig, recovery] = [store.path(), &kubeconfig, &recovery].map(|path| path.to_str().unwrap());
     crate::deployed::barque(&["backup", "enable", store, "--recovery-file", recovery, "--kubeconfig", kubeconfig]);
+    let volume = serde_json::json!({"apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": "v", "labels": {"volumes.barque/node": "n1"}, "annotations": {"volumes.barque/replicas": "2"}},
+        "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+            "claimRef": {"namespace": "default", "name": "data"}, "csi": {"driver": "volumes.barque", "volumeHandle": "v"}}});
+    let manifest = folder.path().join("volume.json");
+    std::fs::write(&manifest, volume.to_string()).unwrap();
+    crate::deployed::kubectl(Path::new(kubeconfig), &format!("create -f {}", manifest.display())).unwrap();
     let words = RULES.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named: BTreeSet<&str> =
         words.filter(|word| word.starts_with("barque_") || word.starts_with("apiserver_")).collect();

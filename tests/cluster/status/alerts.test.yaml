@@ -187,3 +187,14 @@ tests:
     - {labels: '{alertname="BarqueStoreRunFailed"}', value: 1}
     - {labels: '{alertname="BarqueStoreBackupOverdue"}', value: 1}
     - {labels: '{alertname="BarqueStoreTakenOver"}', value: 1}
+- name: replicated volumes alert by their number of current copies
+  input_series:
+  - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="none"}', values: 0x120}
+  - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="one"}', values: 1x120}
+  - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="two"}', values: 2x120}
+  promql_expr_test:
+  - expr: group by (alertname, persistentvolumeclaim) (ALERTS{alertstate="firing", persistentvolumeclaim!=""})
+    eval_time: 2h
+    exp_samples:
+    - {labels: '{alertname="BarqueVolumeUnavailable", persistentvolumeclaim="none"}', value: 1}
+    - {labels: '{alertname="BarqueVolumeDegraded", persistentvolumeclaim="one"}', value: 1}

@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::args::{SelectionArgs, SubjectName};
 use super::connection::{Connection, newest};
-use super::overview::aligned;
 use crate::Error;
 use crate::insight::request::show;
+use crate::output::aligned;
 
 /// Lists all backups of the state or of a claim's name.
 pub async fn backups(subject: &SubjectName, args: &SelectionArgs) -> Result<(), Error> {

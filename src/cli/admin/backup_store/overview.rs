@@ -24,13 +24,5 @@ pub fn table(subjects: &[Summary]) -> String {
 
 /// The headings, and one line for each subject.
 pub fn rows(subjects: &[Summary], now: jiff::Timestamp) -> String {
-    aligned(Summary::COLUMNS, subjects.iter().map(|one| one.cells(now)).collect())
-}
-
-pub(super) fn aligned<const N: usize>(columns: [&str; N], mut rows: Vec<[String; N]>) -> String {
-    rows.insert(0, columns.map(str::to_uppercase));
-    let widths: [usize; N] = std::array::from_fn(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0));
-    let padded =
-        |row: &[String; N]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect::<String>();
-    rows.iter().map(|row| padded(row).trim_end().to_owned() + "\n").collect()
+    crate::output::aligned(Summary::COLUMNS, subjects.iter().map(|one| one.cells(now)).collect())
 }

@@ -38,8 +38,8 @@ const DIR: &str = ".barque";
 const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
 /// Interval between surveys while a master may have just died.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the status waits for the list of backups.
-const BACKUPS_DEADLINE: Duration = Duration::from_secs(3);
+/// How long the status waits for the list of backups, and for that of volumes.
+const LIST_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Shows the status once.
 pub async fn run(args: StatusArgs) -> Result<(), Error> {
@@ -65,14 +65,21 @@ pub async fn run(args: StatusArgs) -> Result<(), Error> {
     args.check.map_or(Ok(()), |level| check(&report.findings, level))
 }
 
-/// The report of an observation, with the last backup of each claim if the caller may read that.
+/// The report of an observation, with the last backup and the copies of each claim if the caller may read those.
 async fn report(client: &Client, seen: &Observation, pid: impl Fn(&str) -> Option<i32>) -> Report {
     let mut report = Report::new(seen, pid);
     if seen.leader().is_some()
         && seen.cluster.backup_store.as_ref().is_some_and(|store| store.enabled)
-        && let Some(store) = Box::pin(super::backup_store::overview::fetch(client, None, BACKUPS_DEADLINE)).await
+        && let Some(store) = Box::pin(super::backup_store::overview::fetch(client, None, LIST_DEADLINE)).await
     {
         report.backups = store.subjects.into_iter().filter(|one| one.deleted.is_none()).collect();
+    }
+    if seen.leader().is_some()
+        && seen.cluster.volumes.as_ref().is_some_and(|volumes| volumes.replicated > 0)
+        && let Ok(Ok(volumes)) =
+            tokio::time::timeout(LIST_DEADLINE, Box::pin(super::volume::Volumes::fetch(client))).await
+    {
+        report.volumes = volumes.copies().into_iter().filter(|copies| copies.wanted > 1).collect();
     }
     report
 }

@@ -113,6 +113,14 @@ impl Observation {
         self.participating().saturating_sub(self.needed())
     }
 
+    /// How many more machines may fail while pods can still be started elsewhere with their data; `None` if the masters
+    /// do not say.
+    pub fn applications_tolerate(&self) -> Option<usize> {
+        let nodes = self.cluster.nodes.iter().filter(|node| node.ready).count();
+        let copies = self.cluster.volumes.as_ref()?.copies_min.unwrap_or(nodes);
+        Some(self.tolerates().min(copies.min(nodes).saturating_sub(1)))
+    }
+
     /// For how many seconds a member has lacked an entry, if that is too long.
     pub fn stuck_for(&self, member: &MemberFacts) -> Option<u64> {
         self.cluster.health.as_ref()?.lag_seconds.get(&member.id).copied().filter(|seconds| *seconds > LAG_SECONDS_MAX)

@@ -23,6 +23,12 @@ pub struct Report {
     /// The state and the claims in the backup store.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<backup_model::Summary>,
+    /// The replicated volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<placement::claims::Copies>,
+    /// How many more machines may fail, counting masters, nodes and the copies of volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    applications_tolerate: Option<usize>,
     #[serde(skip)]
     now: jiff::Timestamp,
     /// How many more masters may fail, counting only those that answer here and keep up with the leader.
@@ -112,6 +118,8 @@ impl Report {
                 .map(|node| Node { name: node.name.clone(), pid: pid(&node.name), ready: node.ready })
                 .collect(),
             backups: Vec::new(),
+            volumes: Vec::new(),
+            applications_tolerate: seen.applications_tolerate(),
             now: seen.now,
             tolerates: seen.tolerates(),
             warnings: findings.iter().map(Finding::text).collect(),
@@ -135,6 +143,12 @@ impl Report {
         let _ = writeln!(out, "\n{:<14} {:<12} {:>8}", "NODE", "READY", "PID");
         for Node { name, pid, ready } in &self.nodes {
             let _ = writeln!(out, "{name:<14} {:<12} {:>8}", if *ready { "yes" } else { "NO" }, shown(*pid));
+        }
+        if let Some(failures) = self.applications_tolerate {
+            let _ = writeln!(out, "\nApplications tolerate the loss of {failures} more machine(s)");
+        }
+        if !self.volumes.is_empty() {
+            let _ = write!(out, "\n{}", crate::admin::volume::table(&self.volumes));
         }
         if !self.backups.is_empty() {
             let _ = write!(out, "\n{}", crate::admin::backup_store::overview::rows(&self.backups, self.now));

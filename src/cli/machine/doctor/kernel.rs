@@ -82,6 +82,18 @@ pub async fn network() -> Vec<Check> {
     }
 }
 
+/// Checks whether the machine can have replicas. They are optional, so what is missing is no warning.
+pub async fn drbd() -> Check {
+    match probe::within(probe::DEADLINE, volumes::drbd_version()).await {
+        Ok(version) => {
+            Check::ok("kernel.drbd", format!("DRBD {version} is available for the storage class \"replicated\"."))
+        }
+        Err(reason) => {
+            Check::ok("kernel.drbd", format!("The storage class \"replicated\" is not available here: {reason}."))
+        }
+    }
+}
+
 /// `is_replaced`: the modules of the running kernel are gone, as after an upgrade without a reboot.
 fn judge_missing(missing: &[String], is_replaced: bool) -> Check {
     let reboot =

@@ -30,6 +30,7 @@ use bundle::Bundle;
 
 pub use check::Report;
 use check::{Check, Status};
+pub use kernel::drbd;
 pub use live_restore::{LiveRestore, offer_live_restore};
 use system::Units;
 use target::Target;
@@ -107,7 +108,7 @@ async fn check_engine(target: &Target, host: &str) -> Vec<Check> {
     }
     let engine = engine::probe(host).await;
     let info = engine.as_ref().ok().map(|engine| &engine.info);
-    let mut checks = [engine::judge(&engine), kernel::cgroups(info)].concat();
+    let mut checks = [engine::judge(&engine), kernel::cgroups(info), vec![kernel::drbd().await]].concat();
     if let Some(info) = info {
         checks.push(disk::space("disk.engine", Path::new(&info.docker_root_dir)).await);
         if let Some(dir) = info.image_dir().await {

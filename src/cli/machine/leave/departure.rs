@@ -128,11 +128,15 @@ impl Departure {
 
     /// Cordons and drains the node. With `force`, pods that are still there at the timeout are only named.
     pub async fn drain(&self, timeout: Duration, force: bool, progress: &mut Progress) -> Result<(), Error> {
-        let Some(OwnNode { name, .. }) = &self.node else { return Ok(()) };
+        let Some(OwnNode { name, workloads, .. }) = &self.node else { return Ok(()) };
         progress.begin(&format!("drain node {name}"));
         // Without an agent, evicted pods stay Terminating.
         let wait_for_exit = systemd::state(systemd::NODE).await?.main_pid.is_some();
-        match quorum::guard(&self.client, drain::run(&self.client, name, timeout, wait_for_exit, progress)).await {
+        let draining = async {
+            drain::run(&self.client, name, timeout, wait_for_exit, progress).await?;
+            drain::await_takeovers(&self.client, name, &workloads.last_copies, timeout).await
+        };
+        match quorum::guard(&self.client, Box::pin(draining)).await {
             Err(error) if force => progress.note(&format!("continuing because of --force: {error}")),
             Err(error) => {
                 return Err(Error::Machine(format!(

@@ -79,6 +79,7 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
     let masters = setup.finish(&settings).await?.members.len();
     let invitation = invite(&admin, &marker, HIGHLY_AVAILABLE.saturating_sub(masters)).await?;
     let command = invitation.as_ref().map(|invitation| format!("barque join {}", invitation.expose()));
+    println!("{}", machine::doctor::drbd().await.message);
     println!("{}", summary::next_steps(masters, command.as_deref()));
     if let Some(expires) = invitation.and_then(|invitation| invitation.expires) {
         println!("\nThe token gives full control of the cluster: keep it secret. It expires at {expires:.0}.");

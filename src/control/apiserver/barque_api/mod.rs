@@ -8,6 +8,7 @@ pub mod insight;
 mod network_encryption;
 pub mod openid;
 pub mod policies;
+mod replicas;
 mod sandbox;
 mod usage;
 
@@ -112,6 +113,8 @@ pub async fn answer(context: &RequestContext, which: BarqueApi, body: body::Inco
         (BarqueApi::ApiAddress, &Method::POST) => change(context, body, ApiAddress::into_change).await,
         (BarqueApi::NetworkEncryption, &Method::GET) => network_encryption::show(context).await,
         (BarqueApi::NetworkEncryption, &Method::POST) => network_encryption::turn(context, body).await,
+        (BarqueApi::Replicas, &Method::POST) => Box::pin(replicas::exchange(context, body)).await,
+        (BarqueApi::ReplicaPromotion, &Method::POST) => Box::pin(replicas::promote(context, body)).await,
         (BarqueApi::Why, &Method::POST) => Box::pin(insight::question(context, body, Topic::Why)).await,
         (BarqueApi::History, &Method::POST) => Box::pin(insight::question(context, body, Topic::History)).await,
         (BarqueApi::Undelete, &Method::POST) => Box::pin(insight::question(context, body, Topic::Undelete)).await,

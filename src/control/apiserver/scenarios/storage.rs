@@ -55,3 +55,30 @@ async fn node_changes_only_the_expansion_status_of_a_claim() {
         world.send(node("n1"), "PATCH", &path, &headers, patch.to_string().as_bytes()).await.expect(code);
     }
 }
+
+#[tokio::test]
+async fn only_the_nodes_of_a_volume_change_its_record_and_get_its_secret() {
+    use replica_model::api::{EXCHANGE, Message, PROMOTE};
+    use replica_model::{Phase, Record};
+    let world = World::governed().await;
+    let volume = json!({"metadata": {"name": "v", "labels": {"volumes.barque/node": "n1"}}, "spec": {
+        "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "csi": {"driver": "volumes.barque", "volumeHandle": "v"}}});
+    let created = world.post("/api/v1/persistentvolumes", &volume).await.expect(201);
+    // As after a restore of the masters to a time before the volume was converted.
+    let mut record = Record::new(0, "n1", "n2");
+    record.phase = Phase::InSync(record.version);
+    let uid = created["metadata"]["uid"].as_str().unwrap().to_owned();
+    let message = json!(Message { volume: "v".into(), uid, saved: Some(record), ..Message::default() }).to_string();
+    let send = async |caller, path| world.send(caller, "POST", path, &[], message.as_bytes()).await;
+    assert_eq!(send(node("n1"), EXCHANGE).await.expect(200)["volume"], created);
+    let level = level::record(state::level::REPLICATED_VOLUMES, "u", base::clock::now()).unwrap();
+    world.direct.write(vec![Change::Put { key: level::record_key(), object: Arc::new(level) }]);
+    assert_eq!(send(node("n3"), EXCHANGE).await.expect(200)["volume"], created);
+    let secret = async |name| send(node(name), EXCHANGE).await.expect(200)["secret"][1].take();
+    let [first, second, other] = [secret("n1").await, secret("n2").await, secret("n3").await];
+    assert!(first.as_str().unwrap().len() == 32 && first == second && other.is_null());
+    let user = || Caller::authenticated("u", Vec::new());
+    for (caller, path) in [(user(), EXCHANGE), (user(), PROMOTE), (node("n1"), PROMOTE)] {
+        send(caller, path).await.expect(403);
+    }
+}

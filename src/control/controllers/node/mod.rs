@@ -31,16 +31,18 @@ use tokio::time::Instant;
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::pods::{PodInfo, on_node};
 use crate::{Context, Error};
-use outage::{LONG_TOLERATION, Outage};
+use outage::LONG_TOLERATION;
 use signs_of_life::{LEASE_NAMESPACE, LEASES, Signs};
 use summary::NodeSummary;
 
 pub(crate) use encryption::NetworkEncryption;
 pub(crate) use failover::Failover;
 pub(crate) use health::{NodeHealth, detect_suspensions};
+pub(crate) use outage::Outage;
 pub(crate) use pod_gc::PodGc;
 pub(crate) use pod_ranges::NodeRanges;
 pub(crate) use policy_support::PolicySupport;
+pub(crate) use replacement::is_replaced_elsewhere;
 pub(crate) use taint_eviction::TaintEviction;
 
 const COMPONENT: &str = "node-controller";

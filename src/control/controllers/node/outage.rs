@@ -14,7 +14,7 @@ const STATUS_UNKNOWN: &str = "NodeStatusUnknown";
 
 /// The state of a node that is not Ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outage {
+pub(crate) enum Outage {
     /// Only the agent or the container engine is missing: pods stay, and stay ready.
     Serving,
     /// Pods stay, but are not ready.

@@ -60,7 +60,9 @@ pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> 
         let volume = name.and_then(|name| state.get(&Key::new("persistentvolumes", "", name)));
         let Some(volume) = volume.and_then(|volume| volume.typed::<PersistentVolume>().ok()) else { continue };
         let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
-        if !any_other_node(state, own, &[], required, |node| placement::claims::reaches(&volume, node)) {
+        if !placement::claims::replicas::is_replicated(&volume)
+            && !any_other_node(state, own, &[], required, |node| placement::claims::reaches(&volume, node))
+        {
             return Some(Irreplaceable::LocalVolume(used.name));
         }
     }
@@ -73,6 +75,13 @@ pub(super) fn obstacle(pod: &Pod, template: Option<&PodSpec>, state: &State) -> 
         _ if names_node || !fits_elsewhere(spec, own, state) => Some(Irreplaceable::Pinned),
         _ => None,
     }
+}
+
+/// Whether a pod that is deleted from a working node gets a successor that may run on another.
+pub(crate) fn is_replaced_elsewhere(pod: &Pod, state: &State) -> bool {
+    let template = template(pod, state);
+    matches!(obstacle(pod, template.as_ref(), state), None | Some(Irreplaceable::StatefulSet))
+        && template.is_none_or(|spec| spec.node_name.as_deref().is_none_or(str::is_empty))
 }
 
 /// Whether the node selector and affinity of a pod allow another node than `own`.

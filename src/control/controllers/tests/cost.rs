@@ -321,3 +321,43 @@ async fn pods_that_become_ready_in_a_burst_cause_few_status_writes() {
     }
     cluster.world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn replicated_volumes_cost_the_same_in_a_larger_cluster() {
+    use placement::claims::{DRIVER, REPLICAS, replicas};
+    use replica_model::{Record, Replication};
+    fn claim() -> Key {
+        Key::new("persistentvolumeclaims", "default", "n1")
+    }
+    let prepare: fn(&Cluster) = |cluster| {
+        for index in 1..cluster.world.list("nodes", "").len() {
+            let (name, other) = (format!("n{index}"), format!("n{}", index - 1));
+            let named = json!({"namespace": "default", "name": name});
+            let volume = cluster.world.create(json!({"apiVersion": "v1", "kind": "PersistentVolume",
+                "metadata": {"name": name}, "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+                    "claimRef": named, "csi": {"driver": DRIVER, "volumeHandle": name}}}));
+            cluster.overwrite(&volume, |it| {
+                let replication =
+                    Replication::new(it["metadata"]["uid"].as_str().unwrap(), Record::new(0, &name, &other));
+                replicas::store(it, &replication);
+            });
+            cluster.world.create(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": named,
+                "spec": {"storageClassName": "", "accessModes": ["ReadWriteOnce"],
+                    "resources": {"requests": {"storage": "1Gi"}}}}));
+        }
+    };
+    let cases: [Case; 2] = [
+        ("node status update", |cluster| {
+            assert_eq!(
+                conditions::field(&cluster.world.value(&claim()).unwrap()["status"], "Replicated", "reason"),
+                "Syncing"
+            );
+            cluster
+                .overwrite(&Key::new("nodes", "", "n1"), |node| node["status"]["images"] = json!([{"names": ["i"]}]));
+        }),
+        ("conversion to one copy", |cluster| {
+            cluster.overwrite(&claim(), |it| it["metadata"]["annotations"][REPLICAS] = json!("1"));
+        }),
+    ];
+    assert_constant_cost_after(&[prepare], &cases).await;
+}

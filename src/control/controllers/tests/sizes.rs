@@ -8,6 +8,8 @@ use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
 use network_model::floating;
+use placement::claims::{DRIVER, REPLICAS, replicas};
+use replica_model::{Record, Replication};
 use store::OBJECT_BYTES_MAX;
 
 use super::*;
@@ -43,6 +45,7 @@ async fn every_controller_works_with_objects_at_the_size_limit() {
     in_namespace(cluster, claims_of_pods).await;
     in_namespace(cluster, volumes_and_attachments).await;
     in_namespace(cluster, claim_is_unbound_for_a_restore).await;
+    in_namespace(cluster, replicated_volume_becomes_local).await;
     in_namespace(cluster, services_and_addresses).await;
     in_namespace(cluster, node_is_drained_and_removed).await;
     in_namespace(cluster, system_objects).await;
@@ -352,4 +355,21 @@ async fn system_objects(cluster: &mut Cluster) {
     cluster.elect();
     cluster.settle().await;
     assert!(cluster.world.value(&namespace).is_none());
+}
+
+async fn replicated_volume_becomes_local(cluster: &mut Cluster) {
+    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+        "csi": {"driver": DRIVER, "volumeHandle": "copied"}});
+    let volume = cluster.world.create(global("v1/PersistentVolume", "copied", json!({"spec": spec})));
+    cluster.inflate(&volume, |it| {
+        let replication = Replication::new(it["metadata"]["uid"].as_str().unwrap(), Record::new(0, "n1", "gone"));
+        replicas::store(it, &replication);
+    });
+    let claim = cluster.create(namespaced("v1/PersistentVolumeClaim", "data", claim_spec()));
+    cluster.settle().await;
+    assert_eq!(conditions::field(&cluster.get(&claim)["status"], "Replicated", "reason"), "Degraded");
+    cluster.edit(&claim, |it| it["metadata"]["annotations"][REPLICAS] = json!("1"));
+    cluster.settle().await;
+    assert!(cluster.get(&volume)["metadata"]["annotations"][REPLICAS].is_null());
+    remove(cluster, vec![claim, volume]);
 }

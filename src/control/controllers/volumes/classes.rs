@@ -1,13 +1,14 @@
 //! The class of local volumes and the description of their driver: created at the start of a tenure, and again after a
-//! deletion.
+//! deletion. The class of replicated volumes waits for a node with DRBD, so that other clusters can use its name.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use objects::records::level::LEVELS;
 use objects::{Key, Resource};
-use placement::claims::{DRIVER, LOCAL_CLASS};
+use placement::claims::{DRIVER, LOCAL_CLASS, REPLICATED_CLASS, replicas};
 use registry::Draft;
 use serde_json::{Value, json};
-use state::{Event, EventKind, State};
+use state::{Event, EventKind, State, Stored};
 
 use super::{CLASSES, read_classes};
 use crate::framework::runner::{Controller, Requeue};
@@ -31,7 +32,14 @@ impl StorageClasses {
         if state.get(key).is_some() {
             return Ok(Requeue::Never);
         }
-        let (kind, object) = if key.resource.as_str() == CLASSES {
+        let (kind, object) = if *key.name == *REPLICATED_CLASS {
+            if state.level() < state::level::REPLICATED_VOLUMES || !state.list(&"nodes".into()).any(|it| has_drbd(it)) {
+                return Ok(Requeue::Never);
+            }
+            let mut replicated = class(false);
+            (replicated["metadata"], replicated["parameters"]) = (json!({"name": key.name}), json!({"replicas": "2"}));
+            ("StorageClass", replicated)
+        } else if key.resource.as_str() == CLASSES {
             ("StorageClass", class(read_classes(&state).default_name().is_none()))
         } else {
             ("CSIDriver", driver())
@@ -63,8 +71,13 @@ fn driver() -> Value {
     })
 }
 
-fn keys() -> [Key; 2] {
-    [Key::new(CLASSES, "", LOCAL_CLASS), Key::new(DRIVERS, "", DRIVER)]
+/// Searches the JSON, which is much faster than decoding a Node at each of its changes.
+fn has_drbd(node: &Stored) -> bool {
+    std::str::from_utf8(node.object.bytes()).is_ok_and(|json| json.contains(replicas::DRBD))
+}
+
+fn keys() -> [Key; 3] {
+    [Key::new(CLASSES, "", LOCAL_CLASS), Key::new(CLASSES, "", REPLICATED_CLASS), Key::new(DRIVERS, "", DRIVER)]
 }
 
 impl Controller for StorageClasses {
@@ -73,7 +86,7 @@ impl Controller for StorageClasses {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        vec![CLASSES.into(), DRIVERS.into()]
+        vec![CLASSES.into(), DRIVERS.into(), "nodes".into(), LEVELS.into()]
     }
 
     fn all_keys(&self, _: &State) -> Vec<Key> {
@@ -81,8 +94,11 @@ impl Controller for StorageClasses {
     }
 
     fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {
-        let is_missing = |key: &Key| event.kind == EventKind::Deleted && key == event.key();
-        keys().into_iter().filter(is_missing).collect()
+        match event.key().resource.as_str() {
+            "nodes" if !has_drbd(&event.current) => Vec::new(),
+            "nodes" | LEVELS => vec![Key::new(CLASSES, "", REPLICATED_CLASS)],
+            _ => keys().into_iter().filter(|key| event.kind == EventKind::Deleted && key == event.key()).collect(),
+        }
     }
 
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>> {

@@ -1,5 +1,5 @@
 //! Volumes: the default storage class, claims that wait for no pod, the life of volumes after their claims, claims of ephemeral
-//! volumes, snapshots, moves to other nodes, attachments, and backups.
+//! volumes, snapshots, moves to other nodes, replicas, attachments, and backups.
 //!
 //! Claims that are bound together with a pod are the scheduler's (`scheduler/volumes.rs`). What both bind, they bind by the
 //! rules of `placement::claims`.
@@ -12,6 +12,7 @@ mod classes;
 mod ephemeral;
 mod moves;
 mod released;
+mod replicas;
 mod snapshots;
 
 pub(crate) use attachments::VolumeAttachments;
@@ -22,6 +23,7 @@ pub(crate) use classes::StorageClasses;
 pub(crate) use ephemeral::EphemeralClaims;
 pub(crate) use moves::VolumeMoves;
 pub(crate) use released::Volumes;
+pub(crate) use replicas::VolumeReplicas;
 pub(crate) use snapshots::{SnapshotKinds, Snapshots};
 
 use std::sync::Arc;

@@ -13,6 +13,7 @@ mod dispatcher;
 pub(crate) mod node;
 mod planned;
 mod policies;
+mod volume_replicas;
 mod webhooks;
 
 use std::sync::{Mutex, PoisonError};
@@ -257,7 +258,8 @@ impl Write<'_> {
         let request = self.request(&user, &options);
         let node = |object: &mut Value| match self.old {
             None => node::create(self.writer.caller(), self.target, object),
-            Some((_, old)) => node::update(self.writer.caller(), self.target, old, object),
+            Some((_, old)) => node::update(self.writer.caller(), self.target, old, object)
+                .and_then(|()| volume_replicas::check_update(self.target, old, object)),
         };
         let plugins = |object: &mut Value| {
             node(object)?;

@@ -1,8 +1,9 @@
-//! Wishes for room on a disk that come without a pending pod: volumes that are to grow or to move, and snapshots. Decided here,
+//! Wishes for room on a disk that come without a pending pod: volumes that are to grow or to move, replicas and snapshots. Decided here,
 //! because room is promised by one place only.
 
 mod growth;
 mod moves;
+mod replicas;
 mod snapshots;
 
 use objects::Key;
@@ -19,6 +20,8 @@ pub(crate) enum Grant {
     Snapshot { content: String },
     /// The volume moves to this node.
     Move { volume: String, node: String },
+    /// The volume gets this replication, which has a new secondary or a spare.
+    Replica { volume: String, replication: Box<replica_model::Replication> },
     /// It cannot be, and this is why.
     Refuse { about: Key, reason: &'static str, message: String },
 }
@@ -28,6 +31,7 @@ pub(crate) fn grant(snapshot: &mut Snapshot) -> Vec<Grant> {
     let mut granted = growth::grow(snapshot);
     granted.extend(snapshots::keep(snapshot));
     granted.extend(moves::begin(snapshot));
+    granted.extend(replicas::place(snapshot));
     granted
 }
 

@@ -28,6 +28,10 @@ pub(super) fn begin(snapshot: &mut Snapshot) -> Vec<Grant> {
         let users: Vec<_> = snapshot.pods.users(&key).map(|(_, pod)| Arc::clone(pod)).collect();
         // What the same pods use beside it has to be on the same node.
         let together = together(&key, &users, &volume, snapshot);
+        if together.iter().any(|volume| claims::replicas::is_replicated(volume)) {
+            decided.push(refuse(format!("replicated volumes cannot be moved: set {}=1 first", claims::REPLICAS)));
+            continue;
+        }
         let bytes: i64 = together.iter().map(|volume| claims::reserved_bytes(volume)).sum();
         match target(&wanted, bytes, &users, snapshot) {
             Err(reason) => decided.push(refuse(reason)),

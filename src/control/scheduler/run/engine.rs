@@ -15,6 +15,7 @@ use crate::grants::grant;
 use crate::plan::{Plan, Planner, Unschedulable};
 use crate::pod::PodInfo;
 use crate::preemption::Nomination;
+use crate::storage::claim_key;
 
 /// Most pods in one plan, so that a pod of higher priority does not wait long.
 const PODS_MAX: usize = 1024;
@@ -51,6 +52,7 @@ impl Engine {
     pub fn decide(&mut self, state: &State, now: Instant) -> Writes {
         let mut writes = Writes::default();
         self.mirror.snapshot.now_seconds = base::clock::now().as_second();
+        self.mirror.snapshot.storage.may_replicate = state.level() >= state::level::REPLICATED_VOLUMES;
         if std::mem::take(&mut self.grants_due) {
             writes.grants = grant(&mut self.mirror.snapshot);
         }
@@ -79,7 +81,7 @@ impl Engine {
         writes.add_bindings(bound);
         writes.has_unschedulable = !unschedulable.is_empty() || !waiting.is_empty();
         for failure in unschedulable {
-            self.park(failure, now, &mut writes);
+            self.park(failure, state, now, &mut writes);
         }
         waiting.iter().for_each(|pod| self.keep_waiting(pod, &mut writes));
         if let Some((nomination, reason)) = nomination {
@@ -142,7 +144,7 @@ impl Engine {
     }
 
     /// Parks an unschedulable pod, ends its nomination, and says why in its condition and in an event.
-    fn park(&mut self, failure: Unschedulable, now: Instant, writes: &mut Writes) {
+    fn park(&mut self, failure: Unschedulable, state: &State, now: Instant, writes: &mut Writes) {
         let (key, queue) = (failure.pod.key(), &mut self.mirror.queue);
         queue.park(&key, failure.depends_on_pods);
         let is_reported = queue.report(&key, &failure.message, now);
@@ -153,6 +155,13 @@ impl Engine {
             writes.add_condition(&pod.stored, &failure.message, None);
         }
         if is_reported {
+            let storage = &self.mirror.snapshot.storage;
+            let used = pod.info.claims.iter().map(|claim| (key.namespace.to_string(), claim.name.clone()));
+            for claim in
+                used.filter(|it| storage.awaits_replicated_volume(it)).filter_map(|it| state.get(&claim_key(&it)))
+            {
+                writes.notes.push(Note { warning: true, ..note(claim, "ProvisioningFailed", failure.message.clone()) });
+            }
             writes.notes.push(Note { warning: true, ..note(&pod.stored, "FailedScheduling", failure.message) });
         }
     }

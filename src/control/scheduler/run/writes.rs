@@ -297,6 +297,12 @@ impl Writer {
                 let change = move |value: &mut Value| claims::begin_move(value, &node);
                 (Key::new(VOLUMES, "", &volume), Box::new(change))
             }
+            Grant::Replica { volume, replication } => {
+                let Some(stored) = state.get(&Key::new(VOLUMES, "", &volume)) else { return Ok(()) };
+                let mut draft = Draft::new();
+                draft.edit_immutable(stored, |value| claims::replicas::store(value, &replication))?;
+                return self.commit(Ok(draft)).await;
+            }
             Grant::Refuse { about, reason, message } => {
                 if let Some(stored) = state.get(&about) {
                     self.recorder.record(Note { warning: true, ..note(stored, reason, message) });

@@ -9,6 +9,7 @@ mod objects;
 mod overview;
 mod pod;
 mod pods;
+mod volumes;
 mod workloads;
 
 use ::objects::Status;
@@ -42,6 +43,7 @@ pub fn page(view: &Inspector<'_>, route: &Route, surroundings: &Surroundings<'_>
         Page::Nodes => nodes::render(view, route, samples, history),
         Page::Workloads => workloads::render(view, route, history),
         Page::Changes => changes::page(view, route),
+        Page::Volumes => volumes::page(view, route),
         Page::Backups => backups::page(view, route),
         Page::Objects if route.resource == "events" => events::render(view, route),
         Page::Objects => objects::render(view, route)?,

@@ -135,3 +135,18 @@ fn unused_claim_with_a_matching_volume_names_no_other_volume() {
     world.notice("pvc/data", "no pod uses it");
     assert!(!world.why("pvc/data").render().contains("small"));
 }
+
+#[test]
+fn replicated_volume_is_degraded_without_its_secondary_and_unavailable_without_a_current_copy() {
+    let mut fields = serde_json::json!({});
+    let replication = replica_model::Replication::new(VOLUME, replica_model::Record::new(0, "a", "b"));
+    placement::claims::replicas::store(&mut fields, &replication);
+    let spec = "spec: {csi: {driver: volumes.barque, volumeHandle: disk}}";
+    let world = bound()
+        .with(CLAIM, "status: {capacity: {storage: 2Gi}}")
+        .with(VOLUME, &format!("metadata: {}, {spec}", fields["metadata"]));
+    let down = "status: {conditions: [{type: Ready, status: Unknown}]}";
+    world.notice("pvc/data", "has only one current copy");
+    world.with("Node b", down).problem("pvc/data", "Node b is down");
+    world.with("Node a", down).problem("pvc/data", "has no copy that a pod can use");
+}

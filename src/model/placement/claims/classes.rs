@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
 
-use crate::claims::{DRIVER, LOCAL_PATH_CLASS};
+use crate::claims::{DRIVER, LOCAL_PATH_CLASS, REPLICATED_CLASS};
 
 /// The provisioner of classes whose volumes are made by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
@@ -87,7 +87,16 @@ impl Class {
 
     /// Whether a local volume takes its room from the beginning.
     pub fn reserves(&self) -> bool {
-        self.parameters.get(RESERVE).is_none_or(|value| value != "false")
+        self.parameters.get(RESERVE).is_none_or(|value| value != "false") || self.has_replicas()
+    }
+
+    /// Whether a new volume gets two copies. `requested` is its claim's annotation [`REPLICAS`](crate::claims::REPLICAS).
+    pub fn replicates(&self, requested: Option<&str>) -> bool {
+        self.is_local() && requested != Some("1") && (self.has_replicas() || requested == Some("2") && self.reserves())
+    }
+
+    fn has_replicas(&self) -> bool {
+        self.parameters.get("replicas").is_some_and(|count| count != "1")
     }
 }
 
@@ -136,6 +145,9 @@ impl Classes {
     /// What to say of a class that does not exist.
     pub fn missing(&self, name: &str) -> String {
         let remedy = match &self.default {
+            _ if name == REPLICATED_CLASS => "it is created once a node has DRBD and any upgrade is finished: run \
+                                              `barque doctor` on the nodes"
+                .to_owned(),
             Some(default) => format!("the default is {default:?}"),
             None => format!("there is no default class, but {LOCAL_PATH_CLASS:?}"),
         };

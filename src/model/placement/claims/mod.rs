@@ -7,10 +7,12 @@
 mod attachments;
 mod binding;
 mod classes;
+mod copies;
 mod matching;
 mod moves;
 mod pods;
 mod provisioning;
+pub mod replicas;
 mod restores;
 mod snapshots;
 
@@ -19,6 +21,7 @@ pub use attachments::{
 };
 pub use binding::{bind_claim, bind_volume, request_volume, select_node, selected_node, unbind_claim};
 pub use classes::{Class, Classes};
+pub use copies::{Copies, Health};
 pub use matching::{best, is_reserved_for, named_volume_fits, reaches};
 pub use moves::{MOVE_ON_DRAIN, MOVE_STATE, MOVE_TO, MOVES_TO, MoveState, begin_move, end_move, give_to, move_of};
 pub use pods::{UsedClaim, data_on_silent_node, of_pod, of_volume};
@@ -40,6 +43,12 @@ pub const LOCAL_CLASS: &str = "local";
 
 /// The class of local volumes whose room is not reserved. It exists without an object, until somebody creates one.
 pub const LOCAL_PATH_CLASS: &str = "local-path";
+
+/// The class of volumes with two copies. It is created once a node has DRBD.
+pub const REPLICATED_CLASS: &str = "replicated";
+
+/// On a claim: the number of copies that its user wants, `1` or `2`. On a volume: pods may use it only through DRBD.
+pub const REPLICAS: &str = "volumes.barque/replicas";
 
 /// The resource of a Node that says how many bytes its disk has for volumes.
 pub const ROOM: &str = "volumes.barque/room";

@@ -67,5 +67,5 @@ pub fn end_move(volume: &mut Value) {
 pub fn give_to(volume: &mut Value, node: &str) {
     end_move(volume);
     volume["metadata"]["labels"][NODE_LABEL] = json!(node);
-    volume["spec"]["nodeAffinity"] = crate::claims::provisioning::only_on(node);
+    volume["spec"]["nodeAffinity"] = crate::claims::provisioning::only_on(&[node]);
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::claims::binding::claim_reference;
 use crate::claims::restores::{RESTORE, restored_volume};
-use crate::claims::{Class, DATA_FINALIZER, DRIVER, MADE, NODE_LABEL, SIZE, capacity_bytes};
+use crate::claims::{Class, DATA_FINALIZER, DRIVER, MADE, NODE_LABEL, REPLICAS, SIZE, capacity_bytes};
 
 /// The annotation that names the provisioner of a volume.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -33,9 +33,9 @@ pub struct Copied {
     pub bytes: i64,
 }
 
-/// Only this node can use a volume.
-pub(crate) fn only_on(node: &str) -> Value {
-    let hostname = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+/// Only these nodes can use a volume.
+pub(crate) fn only_on(nodes: &[&str]) -> Value {
+    let hostname = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": nodes});
     json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [hostname]}]}})
 }
 
@@ -67,7 +67,7 @@ pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copi
                 "fsType": kind.map_or("ext4", String::as_str),
                 "volumeAttributes": {RESERVED: class.reserves().to_string()},
             },
-            "nodeAffinity": only_on(node),
+            "nodeAffinity": only_on(&[node]),
         },
     });
     if restore.is_some() {
@@ -75,6 +75,9 @@ pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copi
         let bytes = Quantity::from_value(&volume["spec"]["capacity"]["storage"]).map_or(0, Quantity::to_bytes);
         volume["metadata"]["annotations"][MADE] = json!("restore");
         volume["metadata"]["annotations"][SIZE] = json!(bytes.to_string());
+    }
+    if class.replicates(metadata["annotations"][REPLICAS].as_str()) {
+        volume["metadata"]["annotations"][REPLICAS] = json!("2");
     }
     if let Some(copied) = copied {
         volume["spec"]["csi"]["fsType"] = json!(copied.file_system);

@@ -158,7 +158,8 @@ fn check_capacity(
         let typed = node.typed::<Node>().ok().filter(|_| is_ready(node))?;
         let typed = Some(typed).filter(|it| it.spec.as_ref().is_none_or(|spec| spec.unschedulable != Some(true)))?;
         let capacity: Quantity = typed.status.as_ref()?.allocatable.as_ref()?.get(claims::ROOM)?.0.parse().ok()?;
-        let volumes = state.find(&VOLUMES.into(), "", Term::Label(claims::NODE_LABEL, &node.key.name));
+        let labels = [claims::NODE_LABEL, claims::replicas::SECONDARY_LABEL].into_iter();
+        let volumes = labels.flat_map(|label| state.find(&VOLUMES.into(), "", Term::Label(label, &node.key.name)));
         Some(volumes.map(reserved).fold(capacity.to_bytes(), i64::saturating_sub))
     };
     let needed = match claims::reserved_bytes(&present) {
@@ -170,11 +171,18 @@ fn check_capacity(
     } else {
         ""
     };
-    if state.list(&"nodes".into()).any(|node| available(node) >= Some(needed)) {
+    let mut suitable = state.list(&"nodes".into()).filter(|node| available(node) >= Some(needed));
+    let (is_possible, lack) = if claims::replicas::is_replicated(&present) {
+        let mut with_drbd = suitable.filter(|node| node.typed().is_ok_and(|node| claims::replicas::has_drbd(&node)));
+        (with_drbd.nth(1).is_some(), "no two nodes with DRBD have")
+    } else {
+        (suitable.next().is_some(), "no node has")
+    };
+    if is_possible {
         return Ok(());
     }
     Err(refused(format!(
-        "no node has {} available for the new volume of claim {}, beside its present one: add or uncordon a node, or \
+        "{lack} {} available for the new volume of claim {}, beside its present one: add or uncordon a node, or \
          raise volumesSize{or_delete}",
         text::size(needed.unsigned_abs()),
         claim.metadata.name.as_deref().unwrap_or_default()

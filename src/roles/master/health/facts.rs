@@ -60,6 +60,8 @@ pub struct Facts {
     pub backups: Option<BackupFacts>,
     /// The backup store, if one was configured.
     pub backup_store: Option<backup_model::StoreFacts>,
+    /// The copies of volumes; `None` from releases before 0.4.0.
+    pub volumes: Option<explain::volumes::VolumeFacts>,
     /// Facts that releases before `barque status --check` do not report.
     pub health: Option<Health>,
     /// The floating address of the API, if the cluster has one.

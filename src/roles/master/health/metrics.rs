@@ -52,10 +52,7 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
         "Whether evictions are paused because most nodes are unreachable",
         facts.evictions_held,
     );
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    let _ = encode_registry(&mut text, &gauges.0);
-    text
+    gauges.text()
 }
 
 /// The metrics of the backup store. The state's series have empty labels, and deleted claims have none.
@@ -90,15 +87,30 @@ pub fn backup_store_exposition(store: Option<Overview>, now: Timestamp) -> Strin
         })
     });
     gauges.family("failed", "Whether the last run of a task failed", failed);
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    let _ = encode_registry(&mut text, &gauges.0);
-    text
+    gauges.text()
+}
+
+/// The metrics of replicated volumes.
+pub fn volume_exposition(all: &[placement::claims::Copies]) -> String {
+    let mut gauges = Gauges(Registry::with_prefix("barque_volume"));
+    let series = all.iter().filter(|one| one.wanted > 1).map(|one| {
+        let usable = if one.health == placement::claims::Health::Unavailable { 0 } else { one.current.len() };
+        (vec![("namespace", one.namespace.clone()), ("persistentvolumeclaim", one.claim.clone())], usable as u64)
+    });
+    gauges.family("current_copies", "Usable copies of a replicated volume that have every write", series);
+    gauges.text()
 }
 
 struct Gauges(Registry);
 
 impl Gauges {
+    fn text(&self) -> String {
+        let mut text = String::new();
+        // Writing to a string cannot fail.
+        let _ = encode_registry(&mut text, &self.0);
+        text
+    }
+
     fn replication(&mut self, facts: &Facts, health: &Health) {
         let count = |counts: fn(&MemberFacts) -> bool| facts.members.iter().filter(|it| counts(it)).count() as u64;
         self.one("raft_has_leader", "Whether this master knows a leader with a quorum", facts.quorum);

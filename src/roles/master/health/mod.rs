@@ -14,6 +14,6 @@ pub use facts::{
     Validity,
 };
 pub(crate) use former_masters::FormerMasters;
-pub(crate) use metrics::{backup_store_exposition, exposition};
+pub(crate) use metrics::{backup_store_exposition, exposition, volume_exposition};
 pub(crate) use monitor::Monitor;
 pub use saved_keys::record_saved_keys;

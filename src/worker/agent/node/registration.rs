@@ -46,7 +46,7 @@ pub(crate) async fn keep_registered(
     let mut encryption = context.network.encryption_changes();
     let mut ports = context.network.port_annotations();
     let mut probes = context.network.probe_annotation();
-    let mut handlers = context.runtime_handlers.subscribe();
+    let (mut handlers, mut drbd) = (context.runtime_handlers.subscribe(), context.volumes.drbd());
     // Simulated containers have no network that could be missing.
     let is_real = facts.info.engine == "docker";
     let mut pause = Backoff::doubling(WRITE_PAUSE.0, WRITE_PAUSE.1);
@@ -140,6 +140,7 @@ pub(crate) async fn keep_registered(
         wanted.extend(context.network.encryption_annotation());
         wanted.extend(ports.borrow_and_update().clone());
         wanted.extend(probes.borrow_and_update().clone());
+        wanted.insert(placement::claims::replicas::DRBD, drbd.borrow_and_update().clone());
         wanted.insert(DEFAULT_HANDLER_PODS, default_handler_pods(&context));
         if let Some(node) = seen.as_deref()
             && let Err(error) = Box::pin(annotations::update(&context.client, &facts.options.node, node, &wanted)).await
@@ -158,6 +159,7 @@ pub(crate) async fn keep_registered(
             changed = snapshots.changed() => if changed.is_err() { return },
             changed = pressure.changed() => if changed.is_err() { return },
             changed = handlers.changed() => if changed.is_err() { return },
+            changed = drbd.changed() => if changed.is_err() { return },
             changed = ipv6.changed() => if changed.is_err() { return },
             changed = network.changed() => if changed.is_err() { return },
             changed = policies.changed() => if changed.is_err() { return },

@@ -261,7 +261,7 @@ impl Executor {
     ) -> Outcome {
         let Some(container) = view::container(pod, &name) else { return Outcome::Completed };
         if !self.context.options.hollow
-            && let Err(message) = volumes::check_servers(&self.context.volumes, pod, &container).await
+            && let Err(message) = volumes::check_available(&self.context.volumes, pod, &container).await
         {
             self.record_event(Some(&name), true, "Failed", format!("Error: {message}"));
             return Outcome::ContainerFailed { container: name.clone(), reason: "CreateContainerError", message };
@@ -310,8 +310,12 @@ impl Executor {
             Ok(token) => token,
             Err(message) => return failed(LEASE_EXPIRED, message),
         };
+        let replicas = match volumes::hold_replicas(&self.context.volumes, pod) {
+            Ok(replicas) => replicas,
+            Err(message) => return failed("RunContainerError", message),
+        };
         match self.context.runtime.start_container(&id).await {
-            Ok(()) => drop(starting),
+            Ok(()) => drop((starting, replicas)),
             Err(error) => return failed("RunContainerError", self.context.redact_error(pod, &error.to_string()).await),
         }
         // The engine has mounted the volumes.

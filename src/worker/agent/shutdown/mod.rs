@@ -38,6 +38,7 @@ pub(crate) async fn run(context: &Context) {
     for group in [Group::Ordinary, Group::Critical] {
         stop(context, group).await;
     }
+    volumes::stop_replicas(&context.volumes).await;
     // The leader detaches only volumes that the Node no longer lists.
     let in_use = context.volumes.in_use().borrow().clone();
     until(context, SHUTDOWN_NODE_DEADLINE, |it| it.announced.as_ref().is_none_or(|listed| *listed == in_use)).await;

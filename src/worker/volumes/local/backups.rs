@@ -80,6 +80,7 @@ impl LocalVolumes {
     ) -> Result<Result<Frozen, &'static str>, String> {
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
+        self.resolve(volume)?;
         if !self.exist_or_restore(&volume.name)? {
             return Err(format!(
                 "its data is missing from {}: mount that disk, or restore the claim",
@@ -136,7 +137,7 @@ impl LocalVolumes {
                 if is_mounted(&mounted) {
                     run("mount", &["--bind", &mounted.to_string_lossy(), &point.to_string_lossy()]).await?;
                 } else {
-                    image::mount(&own, &point, volume, false).await??;
+                    image::mount(&own, &point, &self.resolve(volume)?, false).await??;
                 }
             }
         }

@@ -5,6 +5,7 @@
 
 use super::mapper::{self, Mapped};
 use super::{LocalVolume, deleted, file_system};
+use crate::drbd;
 use crate::programs::run;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -60,7 +61,7 @@ pub(super) async fn make(folder: &Path, volume: &LocalVolume) -> Result<(), Stri
 }
 
 /// Creates a file of this size, with its room if it is `reserved`.
-fn allocate(folder: &Path, path: &Path, size: u64, reserved: bool) -> Result<(), String> {
+pub(super) fn allocate(folder: &Path, path: &Path, size: u64, reserved: bool) -> Result<(), String> {
     make_room(folder, if reserved { size } else { 0 })?;
     let options = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
     let file = options.map_err(|error| format!("{}: {error}", path.display()))?;
@@ -140,7 +141,7 @@ pub(super) fn set_size(file: &fs::File, size: u64, reserved: bool) -> io::Result
 /// Lets the file system of a mounted volume have all of its file.
 pub(super) async fn grow_mounted(image: &Path, point: &Path, volume: &LocalVolume) -> Result<(), String> {
     let device = attach(image, volume).await?;
-    run("losetup", &["--set-capacity", &device]).await?;
+    set_capacity(&device).await?;
     if volume.is_block {
         return Ok(());
     }
@@ -176,7 +177,7 @@ pub(super) async fn mount(
     let mounted = async {
         if grows {
             // A device that somebody still has keeps the size that the file had.
-            run("losetup", &["--set-capacity", &device]).await?;
+            set_capacity(&device).await?;
         }
         let (origin, mut grown) = (origin_of(&device, image).await, Ok(()));
         if let Some((origin, _)) = origin.as_ref().filter(|_| grows) {
@@ -259,9 +260,29 @@ pub(super) async fn wait_until_free(image: &Path, name: &str) {
     }
 }
 
-/// The loop devices of the files in a folder, with the volumes' names. The kernel tells them without a program.
+/// The devices through which the files in a folder are in use, with the volumes' names. That is the loop device, or for
+/// a replica its DRBD device while it is mounted.
 pub(super) fn attached(folder: &Path) -> Vec<(String, String)> {
-    loop_devices(folder, |_| true)
+    let in_use = |(device, name): (String, String)| match drbd::holder(&device) {
+        Some(replica) => drbd::is_mounted(&replica).then_some((replica, name)),
+        None => Some((device, name)),
+    };
+    loop_devices(folder, |_| true).into_iter().filter_map(in_use).collect()
+}
+
+/// The DRBD devices of the files in a folder.
+pub(super) fn replica_devices(folder: &Path) -> Vec<String> {
+    loop_devices(folder, |_| true).iter().filter_map(|(device, _)| drbd::holder(device)).collect()
+}
+
+/// Gives a loop device the size of its file.
+pub(super) async fn set_capacity(device: &str) -> Result<(), String> {
+    losetup("--set-capacity", device).await
+}
+
+/// Does nothing for a DRBD device, whose size and lifetime are its replica's.
+async fn losetup(option: &str, device: &str) -> Result<(), String> {
+    if device.starts_with("/dev/loop") { run("losetup", &[option, device]).await.map(drop) } else { Ok(()) }
 }
 
 /// Those of [`attached`] that stay until they are detached. The others free themselves at any moment, and their number may be
@@ -278,7 +299,12 @@ fn loop_devices(folder: &Path, counts: impl Fn(&Path) -> bool) -> Vec<(String, S
     let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let found = devices.filter(|device| counts(&device.path())).filter_map(|device| {
         let file = fs::read_to_string(device.path().join("loop/backing_file")).ok()?;
-        let file = Path::new(file.trim_end()).strip_prefix(&folder).ok()?;
+        // A replica continues on its deleted file.
+        let deleted = file
+            .trim_end()
+            .strip_suffix(" (deleted)")
+            .filter(|_| drbd::holder(&device.file_name().to_string_lossy()).is_some());
+        let file = Path::new(deleted.unwrap_or(file.trim_end())).strip_prefix(&folder).ok()?;
         let name = file.to_str()?.strip_suffix(".img").filter(|name| !name.contains('/'))?.to_owned();
         Some((format!("/dev/{}", device.file_name().to_string_lossy()), name))
     });
@@ -308,15 +334,19 @@ pub(super) fn device_of(folder: &Path, name: &str) -> Option<String> {
 }
 
 /// Frees a loop device, and the origin device on it, as soon as nobody uses them.
-async fn detach(device: &str) -> Result<(), String> {
+pub(super) async fn detach(device: &str) -> Result<(), String> {
     if let Some(origin) = Mapped::origin(device) {
         base::spawn_blocking(move || origin.release()).await.map_err(|error| error.to_string())?;
     }
-    run("losetup", &["--detach", device]).await.map(drop)
+    losetup("--detach", device).await
 }
 
-/// The loop device of a file; always the same one while it is attached, for two would destroy the file system.
+/// The device of a file: its replica's, or else a loop device. It is the same one while it is attached, because two would
+/// destroy the file system.
 pub(super) async fn attach(image: &Path, volume: &LocalVolume) -> Result<String, String> {
+    if let Some(device) = &volume.replica_device {
+        return Ok(device.clone());
+    }
     let path = image.display().to_string();
     let (file, owned) = (image.to_owned(), volume.clone());
     let sector_size = base::blocking(move || file_system::sector_size(&file, &owned)).await;

@@ -8,7 +8,7 @@
 //! Data are made once. The volume's annotation says that they were; if they are missing later, the pod waits and says so, and
 //! never gets an empty volume instead.
 //!
-//! Volumes are not replicated: databases do that better, and synchronous replication below them slows every write.
+//! A replicated volume also has `NAME.drbd` (DRBD's metadata) and `NAME.replica` (the node's part of the protocol).
 
 mod archived;
 mod backups;
@@ -19,6 +19,7 @@ mod file_system;
 mod image;
 mod mapper;
 mod place;
+mod replicas;
 mod scratch;
 mod snapshots;
 mod transfer;
@@ -28,6 +29,7 @@ pub use archived::ARCHIVE_PREFIX;
 pub(crate) use backups::Frozen;
 pub(crate) use copies::Uncopied;
 pub(crate) use place::Place;
+pub(crate) use replicas::{ReplicaFiles, Stamp};
 pub use scratch::Scratch;
 pub(crate) use transfer::Round;
 pub(crate) use volume::LocalVolume;
@@ -36,14 +38,14 @@ use crate::mounts::tmpfs::{is_mounted, unmount};
 use crate::named_locks::NamedLocks;
 use base::blocking;
 use base::files::folder_usage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
 /// The folder within a volume that pods get. The root of a file system has `lost+found`, which databases refuse.
@@ -55,6 +57,9 @@ const OTHERS: [&str; 6] =
 
 /// The part of a disk's free space that volumes leave alone.
 const SPARE_PERCENT: u64 = 5;
+
+/// How often the wait for the unmount of a replica checks whether its I/O is suspended.
+const SUSPENSION_CHECK: Duration = Duration::from_secs(5);
 
 /// The local volumes of this node.
 #[derive(Debug, Clone)]
@@ -76,6 +81,10 @@ pub(crate) struct LocalVolumes {
     released: watch::Sender<u64>,
     /// Counts the mounts for pods.
     mounts: Arc<AtomicU64>,
+    /// The devices of the replicas that pods may use.
+    published: watch::Sender<BTreeMap<String, Arc<str>>>,
+    /// Those replicas that pods have got as block devices, which the kernel does not show.
+    opened: Arc<Mutex<BTreeSet<String>>>,
     /// One lock for each volume, so that a slow one delays no other.
     locks: NamedLocks,
 }
@@ -120,6 +129,8 @@ impl LocalVolumes {
             awaited: watch::Sender::default(),
             released: watch::Sender::default(),
             mounts: Arc::default(),
+            published: watch::Sender::default(),
+            opened: Arc::default(),
             locks: NamedLocks::default(),
         }
     }
@@ -136,7 +147,9 @@ impl LocalVolumes {
         let usable = free / 100 * (100 - SPARE_PERCENT) / u64::from(self.share);
         let reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // The scheduler takes the sizes of these off again. Deleted volumes make way.
-        let counted = image::allocated_bytes(folder, |name| reserved.as_ref().is_none_or(|all| all.contains(name)));
+        let counted = image::allocated_bytes(folder, |name| {
+            reserved.as_ref().is_none_or(|all| all.contains(name)) || self.is_replica(name)
+        });
         let snapshots = self.reserved_snapshots.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let counted = counted
             .saturating_add(image::allocated_bytes(&folder.join(snapshots::FOLDER), |name| snapshots.contains(name)));
@@ -216,8 +229,10 @@ impl LocalVolumes {
     /// With a message for the volume's users.
     pub async fn mount(&self, volume: &LocalVolume) -> Result<Mounted, String> {
         self.place.check()?;
+        self.await_replica(volume).await?;
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
+        let volume = &self.resolve(volume)?;
         let (image, point) = (self.image(&volume.name), self.mount_point(&volume.name));
         if !self.exist_or_restore(&volume.name)? {
             return Err(format!(
@@ -233,7 +248,7 @@ impl LocalVolumes {
         self.forget_moved(&volume.name);
         let is_in_use = !volume.is_block && is_mounted(&point);
         let (mut has_grown, mut problem) = (false, None);
-        if volume.is_growing && image.is_file() && !is_in_use {
+        if volume.is_growing && image.is_file() && !is_in_use && !volume.awaits_replicas() {
             match image::extend(self.place.path(), &image, volume).await {
                 Ok(()) => has_grown = true,
                 // The data are fine as they are.
@@ -245,6 +260,7 @@ impl LocalVolumes {
                 return Err("volumeMode Block requires loop devices, which this node does not have".to_owned());
             }
             let path = PathBuf::from(image::attach(&image, volume).await?);
+            self.opened().extend(volume.replica_device.as_ref().map(|_| volume.name.clone()));
             return Ok(Mounted { path, has_grown, problem });
         }
         if image.is_file()
@@ -253,7 +269,8 @@ impl LocalVolumes {
         {
             (has_grown, problem) = (false, Some(reason));
         }
-        self.make_folder(&volume.name).map_err(|error| format!("{}: {error}", point.display()))?;
+        let (volumes, name) = (self.clone(), volume.name.clone());
+        blocking(move || volumes.make_folder(&name)).await.map_err(|error| format!("{}: {error}", point.display()))?;
         Ok(Mounted { path: point.join(DATA), has_grown, problem })
     }
 
@@ -271,7 +288,8 @@ impl LocalVolumes {
             // A plain folder has every size.
             return Ok(point.join(DATA).is_dir());
         }
-        if !image.is_file() || !is_mounted(&point) && !volume.is_block {
+        let volume = &self.resolve(volume)?;
+        if !image.is_file() || !is_mounted(&point) && !volume.is_block || volume.awaits_replicas() {
             return Ok(false);
         }
         image::check_length(&image, volume.recorded_bytes)?;
@@ -293,32 +311,51 @@ impl LocalVolumes {
             .into_iter()
             .filter(|point| is_mounted(point))
             .filter_map(|point| point.file_name().map(|name| name.to_string_lossy().into_owned()));
+        let names = names.chain(self.opened().clone());
         let names: BTreeSet<String> = names.chain(image::attached(folder).into_iter().map(|(_, name)| name)).collect();
         // A volume in use may be locked for as long as a copy of it takes.
         let used = blocking(in_use.clone()).await.unwrap_or_default();
         for name in names.difference(&used) {
-            let lock = self.lock(name);
-            let _guard = lock.lock().await;
-            let in_use = match blocking(in_use.clone()).await {
-                Ok(in_use) => in_use,
-                Err(error) => {
-                    tracing::warn!(error, "failed to determine which volumes are in use, keeping all mounted");
-                    return;
+            let (volumes, owned, in_use) = (self.clone(), name.clone(), in_use.clone());
+            let releasing = async move { volumes.release_unless_used(&owned, in_use).await };
+            if self.is_replica(name) {
+                // Its I/O may be suspended for long, which must not keep other pods from ending.
+                let device = self.replica_device(name, false).ok().flatten().map(|device| device.to_string());
+                if let Some(device) = device.filter(|device| !crate::drbd::is_suspended(device)) {
+                    let mut task = std::pin::pin!(base::task::spawn("unmount", releasing).join());
+                    while tokio::time::timeout(SUSPENSION_CHECK, &mut task).await.is_err()
+                        && !crate::drbd::is_suspended(&device)
+                    {}
                 }
-            };
-            if !in_use.contains(name)
-                && !self.is_only_mounted(name)
-                && let Err(error) = self.release(name).await
-            {
-                tracing::warn!(volume = name, error, "failed to unmount volume, retrying");
+            } else {
+                releasing.await;
             }
         }
         self.released.send_modify(|count| *count += 1);
     }
 
+    async fn release_unless_used(
+        &self,
+        name: &str,
+        in_use: impl FnOnce() -> io::Result<BTreeSet<String>> + Send + 'static,
+    ) {
+        let _guard = self.lock(name).lock_owned().await;
+        let released = match blocking(in_use).await {
+            Ok(used) if used.contains(name) || self.is_only_mounted(name) => Ok(()),
+            Ok(_) => self.release(name).await,
+            Err(error) => Err(format!("failed to determine whether it is in use: {error}")),
+        };
+        if let Err(error) = released {
+            tracing::warn!(volume = name, error, "failed to unmount volume, retrying");
+        }
+    }
+
     /// Whether the file of a mounted volume was removed: its data would end with the mount.
     fn is_only_mounted(&self, name: &str) -> bool {
-        self.plain.is_none() && !self.image(name).exists() && is_mounted(&self.mount_point(name))
+        self.plain.is_none()
+            && !self.is_replica(name)
+            && !self.image(name).exists()
+            && is_mounted(&self.mount_point(name))
     }
 
     /// What somebody has done to the file of a volume, for its users.
@@ -335,8 +372,10 @@ impl LocalVolumes {
 
     async fn release(&self, name: &str) -> Result<(), String> {
         let point = self.mount_point(name);
+        self.opened().remove(name);
         if is_mounted(&point) {
-            return unmount(&point).map_err(|error| error.to_string());
+            // It blocks while DRBD has suspended the device.
+            return blocking(move || unmount(&point)).await;
         }
         image::detach_volume(self.place.path(), name).await
     }
@@ -354,7 +393,10 @@ impl LocalVolumes {
         }
         // A file system that only others still have mounted, such as an engine that is late, does not mind where its file is.
         let is_attached = || image::attached(self.place.path()).iter().any(|(_, name)| *name == volume.name);
-        if is_mounted(&self.mount_point(&volume.name)) || volume.is_block && is_attached() {
+        if self.is_replica(&volume.name)
+            || is_mounted(&self.mount_point(&volume.name))
+            || volume.is_block && is_attached()
+        {
             return Err("it is still mounted".to_owned());
         }
         let folder = self.place.path().to_owned();
@@ -397,6 +439,9 @@ impl LocalVolumes {
 
     /// Whether the data of a volume are on this node. Deleted ones are brought back.
     fn exist_or_restore(&self, name: &str) -> Result<bool, String> {
+        if self.is_replica(name) {
+            return Ok(self.image(name).is_file());
+        }
         if self.image(name).is_file() || self.mount_point(name).join(DATA).is_dir() {
             return Ok(true);
         }
@@ -465,6 +510,10 @@ impl LocalVolumes {
 /// Whether a block device is that of a volume.
 pub(crate) fn is_device_of(device: &Path, volume: &str) -> bool {
     let name = device.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    if name.starts_with("drbd") {
+        let mut loops = fs::read_dir(format!("/sys/block/{name}/slaves")).into_iter().flatten().flatten();
+        return loops.any(|device| is_device_of(&device.path(), volume));
+    }
     let file = fs::read_to_string(format!("/sys/block/{name}/loop/backing_file")).unwrap_or_default();
     Path::new(file.trim_end()).file_name().is_some_and(|file| *file == *format!("{volume}.img"))
 }
@@ -478,9 +527,15 @@ fn mount_points(folder: &Path) -> Vec<PathBuf> {
 
 /// Unmounts all volumes in the data folder of an agent, which must have ended.
 pub(crate) fn unmount_all(folder: &Path) -> io::Result<()> {
+    let replicas = image::replica_devices(folder);
+    replicas.iter().try_for_each(|device| crate::drbd::clean_up("resume-io", device))?;
     scratch::remove_all(folder)?;
     image::detach_all(folder);
-    mount_points(folder).iter().filter(|point| is_mounted(point)).try_for_each(|point| unmount(point))
+    mount_points(folder).iter().filter(|point| is_mounted(point)).try_for_each(|point| unmount(point))?;
+    replicas.iter().try_for_each(|device| {
+        mapper::Mapped::origin(device).iter().for_each(mapper::Mapped::release);
+        crate::drbd::clean_up("down", device)
+    })
 }
 
 #[cfg(test)]

@@ -45,6 +45,7 @@ impl LocalVolumes {
         fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let taken = image::path(&folder, name);
         if !taken.is_file() {
+            self.replica_device(volume, false)?;
             let source = self.image(volume);
             if !source.is_file() {
                 return Err(Uncopied::Failed(match self.unlimited_because() {
@@ -102,9 +103,10 @@ impl LocalVolumes {
         let (file, is_used) = if snapshot.is_file() {
             (snapshot, false)
         } else {
+            self.replica_device(source, false)?;
             self.flush(source).await?;
             let is_attached = image::attached(self.place.path()).iter().any(|(_, name)| name == source);
-            (self.image(source), is_attached)
+            (self.image(source), is_attached || self.opened().contains(source))
         };
         if !file.is_file() {
             return Err(format!("the volume's data source, {source}, is not on this node"));

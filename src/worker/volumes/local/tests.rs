@@ -23,6 +23,7 @@ fn volume(name: &str, mib: u64, reserved: bool) -> LocalVolume {
         copy_of: None,
         copy_bytes: 0,
         mount_options: vec!["noatime".to_owned()],
+        ..LocalVolume::default()
     }
 }
 

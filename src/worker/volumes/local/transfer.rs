@@ -179,6 +179,9 @@ impl LocalVolumes {
         }
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
+        if self.is_replica(&volume.name) {
+            return Err("the target node has not removed its former replica yet".to_owned());
+        }
         if image::attached(self.place.path()).iter().any(|(_, name)| *name == volume.name) {
             return Err("the volume is in use by a pod on the target node".to_owned());
         }

@@ -6,7 +6,7 @@ use placement::claims;
 use super::OTHERS;
 
 /// A local volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LocalVolume {
     /// Its handle, which is the name of its files.
     pub name: String,
@@ -32,6 +32,10 @@ pub(crate) struct LocalVolume {
     pub copy_bytes: u64,
     /// Options with which it is mounted.
     pub mount_options: Vec<String>,
+    /// Whether the API says that it may be used only through DRBD.
+    pub is_replicated: bool,
+    /// That device, once `LocalVolumes::resolve` has found it.
+    pub replica_device: Option<String>,
 }
 
 impl LocalVolume {
@@ -61,6 +65,13 @@ impl LocalVolume {
             copy_of: attribute(claims::COPY_OF).cloned(),
             copy_bytes: attribute(claims::COPY_BYTES).and_then(|bytes| bytes.parse().ok()).unwrap_or(0),
             mount_options: spec.mount_options.clone().unwrap_or_default(),
+            is_replicated: claims::replicas::is_replicated(volume),
+            replica_device: None,
         }))
+    }
+
+    /// Whether its replica's device is still smaller than it is to be: both copies have to grow first.
+    pub fn awaits_replicas(&self) -> bool {
+        self.replica_device.as_ref().is_some_and(|device| crate::drbd::device_bytes(device) < self.bytes / 4096 * 4096)
     }
 }

@@ -129,6 +129,7 @@ pub async fn of_node(connection: &Connection, node: &str, at: Option<Timestamp>)
         client.list(&format!("{VOLUMES}?labelSelector={}", encode(&format!("{}={node}", claims::NODE_LABEL)))).await?;
     for volume in volumes["items"].as_array().into_iter().flatten() {
         let volume: PersistentVolume = decode(volume)?;
+        let is_replicated = claims::replicas::has_current_secondary(&volume);
         let reference = volume.spec.and_then(|spec| spec.claim_ref).unwrap_or_default();
         let (Some(namespace), Some(name), Some(volume)) = (reference.namespace, reference.name, volume.metadata.name)
         else {
@@ -148,6 +149,10 @@ pub async fn of_node(connection: &Connection, node: &str, at: Option<Timestamp>)
             continue;
         }
         match record.backup_at(at) {
+            _ if is_replicated => plan.lines.push(format!(
+                "Claim {}/{} has a current copy on another node, and needs no restore.",
+                target.namespace, target.name
+            )),
             Some(_) if claim.metadata.deletion_timestamp.is_some() => plan
                 .lines
                 .push(format!("Claim {} is being deleted. Restore it by its name once it is gone.", record.subject)),

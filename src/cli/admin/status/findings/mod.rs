@@ -16,6 +16,7 @@ mod rollbacks;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::cmp::Reverse;
 
@@ -38,6 +39,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         backups::find,
         backup_store::find,
         nodes::find,
+        volumes::find,
     ];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
     findings.compact_sort_by_key(|finding| Reverse(finding.severity));

@@ -314,3 +314,12 @@ fn overdue_backup_in_the_store_names_its_claims() {
     let seen = with(ALL, "backup_store", json!({"enabled": true, "overdue": overdue}));
     check(&seen, &["store-backup-overdue"], &["shop/data and 1 more"]);
 }
+
+#[test]
+fn volumes_that_lack_copies_name_their_claims() {
+    check(&with(ALL, "volumes", json!({"replicated": 1, "copies_min": 2})), &[], &[]);
+    for code in ["volume-unavailable", "volume-degraded", "volume-unprotected"] {
+        let seen = with(ALL, &code.replace("volume-", "volumes."), json!({"count": 2, "names": ["shop/data"]}));
+        check(&seen, &[code], &["shop/data and 1 more"]);
+    }
+}

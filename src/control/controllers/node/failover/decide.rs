@@ -102,6 +102,11 @@ pub(super) fn class_setting(class: &Stored) -> Option<String> {
     annotation(class.metadata.annotations.as_ref(), OPT_IN).or(parameter)
 }
 
+/// The setting that follows from a volume's replication.
+pub(super) fn volume_setting(volume: &Stored) -> Option<String> {
+    placement::claims::replicas::is_replicated(&*volume.typed().ok()?).then(|| LEASE.to_owned())
+}
+
 /// The claims of a pod by name, each with its volume once it is bound.
 pub(super) fn volumes(pod: &Pod, state: &State) -> Vec<(String, Option<std::sync::Arc<PersistentVolume>>)> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -113,6 +118,7 @@ pub(super) fn volumes(pod: &Pod, state: &State) -> Vec<(String, Option<std::sync
 }
 
 /// Decides by the first setting that there is: of the StatefulSet, of the pod, or of the class of a volume.
+/// Without one, a replicated volume opts in.
 pub(super) fn choose(stored: &Stored, pod: &Pod, state: &State) -> Choice {
     let Some(owner) = set_of(stored) else { return Choice::No };
     let set = state.get(&Key::new(SETS, &stored.key.namespace, &owner.name));
@@ -124,7 +130,9 @@ pub(super) fn choose(stored: &Stored, pod: &Pod, state: &State) -> Choice {
         .and_then(|set| set_setting(set))
         .or_else(|| annotation(pod.metadata.annotations.as_ref(), OPT_IN))
         .or_else(|| volumes.iter().find_map(|(_, volume)| of_class(volume.as_deref()?)));
-    match setting.as_deref() {
+    let is_replicated =
+        volumes.iter().filter_map(|(_, it)| it.as_deref()).any(placement::claims::replicas::is_replicated);
+    match setting.as_deref().or(is_replicated.then_some(LEASE)) {
         None | Some("none") => return Choice::No,
         Some(LEASE) => {}
         Some(other) => return Choice::Invalid(other.chars().take(64).collect()),

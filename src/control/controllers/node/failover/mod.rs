@@ -24,6 +24,7 @@ use super::decide::{NOT_READY, UNREACHABLE};
 use super::replacement::Irreplaceable;
 use super::signs_of_life::{LEASE_NAMESPACE, LEASES};
 use super::summary::NodeSummary;
+use crate::framework::relations::VOLUMES;
 use crate::framework::runner::{Controller, Requeue, keys_of, versions};
 use crate::framework::writes::{forced, map_at};
 use crate::pods::{is_terminal, on_node, pods};
@@ -186,7 +187,7 @@ impl Controller for Failover {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        vec!["nodes".into(), LEASES.into(), pods(), SETS.into(), CLASSES.into()]
+        vec!["nodes".into(), LEASES.into(), pods(), SETS.into(), CLASSES.into(), VOLUMES.into()]
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {
@@ -213,6 +214,12 @@ impl Controller for Failover {
             }
             SETS if changes(decide::set_setting) => pods_of(state, current),
             CLASSES if changes(decide::class_setting) => pods_of_sets(state),
+            VOLUMES if changes(decide::volume_setting) => {
+                let node = current.meta().label(placement::claims::NODE_LABEL);
+                keys_of(
+                    node.into_iter().flat_map(|node| on_node(state, node)).filter(|it| decide::set_of(it).is_some()),
+                )
+            }
             _ => Vec::new(),
         }
     }

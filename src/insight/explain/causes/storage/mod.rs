@@ -13,7 +13,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use objects::Key;
 use objects::selector::Labels;
-use placement::claims::{self, UsedClaim};
+use placement::claims::{self, Health, UsedClaim};
 use serde_json::json;
 use state::Stored;
 
@@ -113,7 +113,7 @@ pub(super) fn of_claim<'a>(view: &Inspector<'a>, stored: &Stored, purpose: Purpo
     let Ok(claim) = stored.decode::<PersistentVolumeClaim>() else { return Diagnosis::default() };
     Diagnosis::from(fault(view, stored, &claim, false)).or(|| {
         if claims::bound_volume(&claim).is_some() {
-            return Diagnosis::from(resize(view, stored, &claim));
+            return Diagnosis::from(resize(view, stored, &claim).or_else(|| degraded(view, stored, &claim)));
         }
         let pods = users(view, stored);
         let unused = (pods.is_empty() && purpose == Purpose::Object).then(|| {
@@ -164,6 +164,15 @@ fn resize(view: &Inspector<'_>, stored: &Stored, claim: &PersistentVolumeClaim) 
     })
 }
 
+/// A replicated volume that works with one copy.
+fn degraded(view: &Inspector<'_>, stored: &Stored, claim: &PersistentVolumeClaim) -> Option<Finding> {
+    let volume = view.state.get(&Key::new("persistentvolumes", "", claims::bound_volume(claim)?))?;
+    let copies = crate::volumes::copies(view.state, volume)
+        .filter(|it| matches!(it.health, Health::Degraded | Health::Syncing))?;
+    let finding = Cause::VolumeDegraded.problem(format!("{} has only one current copy.", view.name(&stored.key)));
+    Some(finding.only_if(copies.health == Health::Degraded).because(copies.text()).run("barque volume list"))
+}
+
 fn lost_volume(view: &Inspector<'_>, claim: &Stored, volume: &str) -> Option<Finding> {
     let name = view.name(&claim.key);
     let Some(volume) = view.state.get(&Key::new("persistentvolumes", "", volume)) else {
@@ -171,6 +180,12 @@ fn lost_volume(view: &Inspector<'_>, claim: &Stored, volume: &str) -> Option<Fin
             Cause::VolumeUnavailable.problem(format!("{name} is Lost: its PersistentVolume {volume} was deleted."));
         return Some(finding.fix("Restore the PersistentVolume, or recreate the claim to start without the data."));
     };
+    if let Some(copies) = crate::volumes::copies(view.state, volume).filter(|copies| copies.wanted > 1) {
+        let finding = Cause::VolumeUnavailable.problem(format!("{name} has no copy that a pod can use."));
+        let refusal = view.event(&claim.key, &["ReplicationFailed"]).map(|event| event.message);
+        let finding = finding.because(copies.message).because_of(refusal).fix(copies.remedy);
+        return (copies.health == Health::Unavailable).then_some(finding);
+    }
     let volume = volume.typed::<PersistentVolume>().ok()?;
     let host = claims::local_node(&volume)?;
     let selector = Labels::parse(&format!("kubernetes.io/hostname={host}")).ok()?;

@@ -1,0 +1,98 @@
+//! When the leader asks for a takeover or a rebuild, and which pods have to go. Pure. No decision here can lose a
+//! synced write.
+
+use std::time::Duration;
+
+use replica_model::{Phase, REBUILD_AFTER, Record, Replication};
+
+/// How long a planned takeover waits for the unmount, which a backup can delay.
+const UNMOUNT_DEADLINE: Duration = Duration::from_secs(120);
+
+/// The node of a replica.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Host {
+    /// For how long it has not been Ready. A node that has left, or is out of service, has the maximum.
+    pub downtime: Option<Duration>,
+    /// Whether it is cordoned, or its machine is down and not just rebooting.
+    pub is_leaving: bool,
+    /// Whether its agent is still stopping the pods that are being deleted.
+    pub stops_pods: bool,
+}
+
+/// A pod that uses the volume, has a node, and has not ended.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct User<'a> {
+    pub node: &'a str,
+    pub is_deleting: bool,
+    pub is_running: bool,
+}
+
+/// What a decision depends on.
+#[derive(Debug)]
+pub(super) struct Facts<'a> {
+    pub epoch: u64,
+    /// In Unix seconds.
+    pub now: i64,
+    pub primary: Host,
+    pub secondary: Host,
+    pub users: &'a [User<'a>],
+    pub wants_one_copy: bool,
+    /// Whether the volume is being deleted, and only waits for its node.
+    pub is_deleted: bool,
+}
+
+/// The next replication, and when to decide again without a change.
+pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> (Replication, Option<Duration>) {
+    let (record, mut next) = (&replication.record, replication.clone());
+    let age = |since: i64| Duration::from_secs((facts.now - since).try_into().unwrap_or(0));
+    let left = |limit: Duration, passed: Duration| (passed < limit).then(|| limit - passed);
+    let lost_for = facts.secondary.downtime.max(replication.failing_since.map(age));
+    let report = replication.reports.get(&record.primary.node);
+    let serves = facts.primary.downtime.is_none() && report.is_some_and(|it| it.is_published);
+    next.needs_spare = record.phase == Phase::Single && serves && lost_for >= Some(REBUILD_AFTER);
+    next.spare.take_if(|_| !next.needs_spare);
+    let has_failed = report.is_some_and(|it| it.failure.is_some() && !it.is_published);
+    let is_due = record.has_current_secondary() && (has_failed || is_takeover_due(record, facts));
+    let is_planned = is_due && facts.primary.stops_pods && report.is_some_and(|it| it.is_published);
+    next.handover = is_planned.then(|| replication.handover.unwrap_or(facts.now));
+    let unanswered = next.handover.filter(|since| report.is_some_and(|it| it.handover != Some(*since)));
+    let unmount_wait = unanswered.and_then(|since| left(UNMOUNT_DEADLINE, age(since)));
+    let is_due = is_due && unmount_wait.is_none();
+    let downtime = |node: &str| match node == record.primary.node {
+        true => is_due.then_some(Duration::ZERO),
+        false if is_due => facts.secondary.downtime,
+        false => lost_for,
+    };
+    let changed = match facts.is_deleted {
+        // Restored masters do not wait for the report of a node that has left.
+        true if !record.is_verified(facts.epoch) && facts.secondary.downtime == Some(Duration::MAX) => {
+            record.with_accepted_loss(facts.epoch, &record.primary.node).and_then(|it| it.retired(facts.epoch))
+        }
+        true => record.retired(facts.epoch),
+        false => record.with_retirement(facts.epoch, facts.wants_one_copy),
+    };
+    if let Some(record) = changed.or_else(|| record.supervise(facts.epoch, downtime, next.spare.as_deref())) {
+        next.set_record(record, facts.now);
+    }
+    (next, unmount_wait.or_else(|| left(REBUILD_AFTER, lost_for?)))
+}
+
+/// The primary follows the pods. Without any, it leaves a node that is down or drained.
+fn is_takeover_due(record: &Record, facts: &Facts<'_>) -> bool {
+    let holds = |user: &User<'_>| user.node == record.primary.node && (!user.is_deleting || facts.primary.stops_pods);
+    let waits = |user: &User<'_>| user.node == record.secondary.node && !user.is_deleting;
+    !facts.users.iter().any(holds)
+        && (facts.users.iter().any(waits) || facts.primary.is_leaving && !facts.secondary.is_leaving)
+}
+
+/// Whether a pod has the volume mounted without DRBD, so that it has to restart.
+pub(super) fn blocks_adoption(record: &Record, user: &User<'_>) -> bool {
+    record.phase == Phase::Adopting && user.node == record.primary.node && user.is_running
+}
+
+/// Whether a pod is on a node that cannot become the primary soon.
+pub(super) fn is_stranded(record: &Record, user: &User<'_>, users: &[User<'_>]) -> bool {
+    let is_taken = users.iter().any(|other| other.node == record.primary.node && !other.is_deleting);
+    let may_take_over = user.node == record.secondary.node && record.has_current_secondary() && !is_taken;
+    user.node != record.primary.node && !may_take_over
+}

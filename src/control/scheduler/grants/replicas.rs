@@ -1,0 +1,110 @@
+//! Nodes for the second copies of volumes: new ones, converted ones, and those that have lost a replica.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use placement::claims::{self, REPLICAS, replicas};
+use replica_model::{Record, Replication};
+
+use super::{Grant, room};
+use crate::filters::fits_when_empty;
+use crate::selectors::ZONE;
+use crate::storage::{ClaimKey, asks_for_replica, claim_key};
+use crate::{NodeInfo, PodInfo, Snapshot};
+
+/// Decides about all claims that need a replica.
+pub(super) fn place(snapshot: &mut Snapshot) -> Vec<Grant> {
+    let (mut decided, mut chosen) = (Vec::new(), HashMap::new());
+    for key in &snapshot.storage.requesting_claims.clone() {
+        let Some((claim, volume)) = snapshot.storage.bound(key) else { continue };
+        if !asks_for_replica(&claim, &volume) || claims::move_of(&volume).is_some() {
+            continue;
+        }
+        let refuse = |message| Grant::Refuse { about: claim_key(key), reason: "ReplicationFailed", message };
+        if let Some(count) = replicas::requested(&claim).filter(|count| *count != "2") {
+            decided.push(refuse(format!("{REPLICAS} is {count:.20}: set it to 1 or 2")));
+            if !replicas::is_replicated(&volume) || !asks_for_replica(&PersistentVolumeClaim::default(), &volume) {
+                continue;
+            }
+        }
+        let choice = choose(key, &volume, snapshot, &chosen);
+        if let Ok((index, false)) = choice {
+            let message = format!(
+                "the second copy goes to {}, but its pod could not run there: check its node selector, tolerations and other claims",
+                snapshot.nodes[index].name
+            );
+            decided.push(Grant::Refuse { about: claim_key(key), reason: "FailoverUnavailable", message });
+        }
+        decided.push(match choice {
+            Ok((index, _)) => {
+                snapshot.hold_volume_room(index, claims::reserved_bytes(&volume));
+                let node = snapshot.nodes[index].name.clone();
+                let replication = Box::new(with_node(&volume, &node));
+                chosen.insert(key.clone(), node);
+                Grant::Replica { volume: volume.metadata.name.clone().unwrap_or_default(), replication }
+            }
+            Err(message) => refuse(message),
+        });
+    }
+    decided
+}
+
+fn with_node(volume: &PersistentVolume, node: &str) -> Replication {
+    if let Some(active) = replicas::active(volume) {
+        return Replication { spare: Some(node.to_owned()), ..active };
+    }
+    let primary = claims::local_node(volume).unwrap_or_default();
+    // A record of the first epoch: restored masters have to ask the nodes whether they know a newer one.
+    let record =
+        replicas::stored(volume).map_or_else(|| Record::new(0, primary, node), |it| it.record.revived(primary, node));
+    Replication::new(volume.metadata.uid.as_deref().unwrap_or_default(), record)
+}
+
+/// The index of the best node, and whether the pods could run there. `chosen` has the nodes that other claims have just got.
+fn choose(
+    key: &ClaimKey,
+    volume: &PersistentVolume,
+    snapshot: &Snapshot,
+    chosen: &HashMap<ClaimKey, String>,
+) -> Result<(usize, bool), String> {
+    let (storage, bytes) = (&snapshot.storage, claims::reserved_bytes(volume));
+    let host = claims::local_node(volume).filter(|_| bytes > 0);
+    let host = host.ok_or("only volumes with reserved space, as of the class \"local\", can be replicated")?;
+    let primary = snapshot.index_of_host(host).map(|index| &snapshot.nodes[index]);
+    let primary = primary.filter(|node| replicas::has_drbd(&node.node));
+    let primary = primary.ok_or_else(|| format!("its node {host} has no DRBD: run `barque doctor` there"))?;
+    if !storage.may_replicate {
+        return Err("replication needs `barque upgrade finish`".to_owned());
+    }
+    let unplaced = |pod: &PodInfo| PodInfo { node_name: String::new(), ..pod.clone() };
+    let pods: Vec<PodInfo> = snapshot.pods.users(key).map(|(_, pod)| unplaced(pod)).collect();
+    // A pod fails over only to a node that has all its volumes.
+    let mut companions = Vec::new();
+    let used = pods.iter().flat_map(|pod| &pod.claims).map(|used| (key.0.clone(), used.name.clone()));
+    let likely = pods.is_empty().then(|| storage.claims_on(&key.0, host)).into_iter().flatten();
+    for other in used.chain(likely).filter(|other| other != key) {
+        companions.extend(chosen.get(&other).cloned());
+        companions.extend(storage.bound(&other).into_iter().flat_map(|(_, volume)| replicas::other_nodes(&volume)));
+    }
+    let class = volume.spec.as_ref().and_then(|spec| storage.classes.get(spec.storage_class_name.as_deref()?));
+    let present = replicas::other_nodes(volume);
+    let is_candidate = |node: &NodeInfo| {
+        node.name != primary.name
+            && !present.contains(&node.name)
+            && node.accepts_replica(bytes)
+            && class.is_none_or(|class| class.allows(&node.node))
+    };
+    let best = snapshot.nodes.iter().enumerate().filter(|(_, node)| is_candidate(node)).max_by_key(|(_, node)| {
+        let (fits, is_apart) =
+            (pods.iter().all(|pod| fits_when_empty(pod, node)), node.label(ZONE) != primary.label(ZONE));
+        (fits, companions.contains(&node.name), node.is_open, is_apart, node.volume_room, Reverse(&node.name))
+    });
+    companions.retain(|node| !present.contains(node) && *node != primary.name);
+    let suits = |node: &NodeInfo| {
+        pods.iter().all(|pod| fits_when_empty(pod, node) && companions.iter().all(|other| *other == node.name))
+    };
+    best.map(|(index, node)| (index, suits(node))).ok_or_else(|| {
+        format!("no other schedulable node has DRBD and {} for volumes: run `barque doctor` on the nodes", room(bytes))
+    })
+}

@@ -1,0 +1,82 @@
+//! The copies of the claims' volumes in one state.
+
+use backup_model::{Problems, Subject};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use objects::Key;
+use placement::claims::{self, Copies, Health};
+use serde::{Deserialize, Serialize};
+use state::{State, Stored};
+
+use crate::backups;
+use crate::inspector::Inspector;
+use crate::summaries::{self, Node};
+
+/// The most claims that one finding of `barque status` names.
+const NAMED_MAX: usize = 50;
+
+/// What `barque status` is told about volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeFacts {
+    /// The number of replicated volumes.
+    pub replicated: usize,
+    /// The fewest current copies that a volume on the nodes' disks has; `None` without such volumes.
+    pub copies_min: Option<usize>,
+    /// The claims of replicated volumes that work with one copy, and are not being synchronized.
+    pub degraded: Problems,
+    /// Those that no pod can use.
+    pub unavailable: Problems,
+    /// The claims that have one copy and no backup.
+    pub unprotected: Problems,
+}
+
+/// The copies of a PersistentVolume.
+pub fn copies(state: &State, volume: &Stored) -> Option<Copies> {
+    let is_up =
+        |node: &str| state.get(&Key::new("nodes", "", node)).is_some_and(|it| summaries::of::<Node>(it).is_ready());
+    Copies::of(&*volume.typed::<PersistentVolume>().ok()?, &is_up)
+}
+
+/// Those of all volumes.
+pub fn all(state: &State) -> Vec<Copies> {
+    state.list(&"persistentvolumes".into()).filter_map(|volume| copies(state, volume)).collect()
+}
+
+/// Those whose claims the caller may list.
+pub fn visible(view: &Inspector<'_>) -> Vec<Copies> {
+    all(view.state).into_iter().filter(|one| view.may_list("persistentvolumeclaims", &one.namespace)).collect()
+}
+
+/// Judges all volumes.
+pub fn facts(state: &State) -> VolumeFacts {
+    let mut facts = VolumeFacts::default();
+    for stored in state.list(&"persistentvolumes".into()) {
+        let Ok(volume) = stored.typed::<PersistentVolume>() else { continue };
+        let spec =
+            volume.spec.as_ref().filter(|it| claims::is_local(&volume) || it.local.is_some() || it.host_path.is_some());
+        let claim = spec.and_then(|spec| spec.claim_ref.as_ref()).and_then(|it| {
+            let claim =
+                state.get(&Key::new("persistentvolumeclaims", it.namespace.as_deref()?, it.name.as_deref()?))?;
+            let is_bound = claims::bound_volume(&*claim.typed().ok()?) == Some(&stored.key.name);
+            // The claim of an ephemeral volume ends with its pod anyway.
+            (is_bound && claim.meta().controller().is_none_or(|owner| &*owner.kind != "Pod")).then_some(claim)
+        });
+        let Some(claim) = claim else { continue };
+        let replicated = copies(state, stored).filter(|copies| copies.wanted > 1);
+        let current = replicated.as_ref().map_or(1, |copies| copies.current.len());
+        facts.copies_min = Some(facts.copies_min.map_or(current, |least| least.min(current)));
+        facts.replicated += usize::from(replicated.is_some());
+        let record = state.get(&Subject::claim(&claim.key, &claim.meta().uid).key());
+        let list = match replicated.map(|copies| copies.health) {
+            Some(Health::Degraded) => &mut facts.degraded,
+            Some(Health::Unavailable) => &mut facts.unavailable,
+            None if record.is_none_or(|record| backups::summary(record).last_backup.is_none()) => {
+                &mut facts.unprotected
+            }
+            _ => continue,
+        };
+        list.count += 1;
+        list.names.extend((list.count <= NAMED_MAX).then(|| format!("{}/{}", claim.key.namespace, claim.key.name)));
+    }
+    facts
+}

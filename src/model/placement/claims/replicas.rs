@@ -1,0 +1,88 @@
+//! Replicated volumes in the API. Such a volume is a local one of its primary's node, and its node affinity lists the
+//! replicas that are current.
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use replica_model::{Phase, Replication};
+use serde_json::{Value, json};
+
+use crate::claims::provisioning::only_on;
+use crate::claims::{NODE_LABEL, REPLICAS, is_local};
+
+/// The annotation of a volume with its [`Replication`] as JSON. Only masters write it.
+pub const REPLICATION: &str = "volumes.barque/replication";
+/// The label of a volume with its secondary's node.
+pub const SECONDARY_LABEL: &str = "volumes.barque/secondary";
+/// The annotation of a Node that can have replicas, with its version of DRBD.
+pub const DRBD: &str = "volumes.barque/drbd";
+
+/// Whether a node can have replicas.
+pub fn has_drbd(node: &Node) -> bool {
+    node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(DRBD))
+}
+
+/// The number of copies that a claim asks for, as its user wrote it.
+pub fn requested(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.metadata.annotations.as_ref()?.get(REPLICAS).map(String::as_str)
+}
+
+/// Whether pods may use a volume only through DRBD. It may still wait for its second node.
+pub fn is_replicated(volume: &PersistentVolume) -> bool {
+    is_local(volume) && volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(REPLICAS))
+}
+
+/// The replication of a volume, even if that is retired.
+pub fn stored(volume: &PersistentVolume) -> Option<Replication> {
+    let found: Replication = serde_json::from_str(volume.metadata.annotations.as_ref()?.get(REPLICATION)?).ok()?;
+    (volume.metadata.uid.as_ref() == Some(&found.uid)).then_some(found)
+}
+
+/// The replication of a volume that has two replicas.
+pub fn active(volume: &PersistentVolume) -> Option<Replication> {
+    stored(volume).filter(|found| found.record.phase != Phase::Retired)
+}
+
+/// Whether a volume keeps every write if its primary's node is lost.
+pub fn has_current_secondary(volume: &PersistentVolume) -> bool {
+    active(volume).is_some_and(|it| it.record.has_current_secondary())
+}
+
+/// The nodes besides the primary's on which a volume takes space.
+pub fn other_nodes(volume: &PersistentVolume) -> Vec<String> {
+    active(volume).map_or_else(Vec::new, |it| [it.record.secondary.node].into_iter().chain(it.spare).collect())
+}
+
+/// Stores a replication in its volume, with the labels and the node affinity that follow from it.
+pub fn store(volume: &mut Value, replication: &Replication) {
+    let record = &replication.record;
+    let (primary, secondary) = (record.primary.node.as_str(), record.secondary.node.as_str());
+    volume["metadata"]["annotations"][REPLICATION] = json!(json!(replication).to_string());
+    volume["metadata"]["labels"][NODE_LABEL] = json!(primary);
+    if record.phase == Phase::Retired {
+        return make_local(volume);
+    }
+    volume["metadata"]["annotations"][REPLICAS] = json!("2");
+    volume["metadata"]["labels"][SECONDARY_LABEL] = json!(secondary);
+    volume["spec"]["nodeAffinity"] =
+        if record.has_current_secondary() { only_on(&[primary, secondary]) } else { only_on(&[primary]) };
+}
+
+/// Lets pods use a volume without DRBD. A deleted one keeps its annotation, for `barque undelete`.
+pub fn make_local(volume: &mut Value) {
+    let metadata = &mut volume["metadata"];
+    let annotation = metadata["deletionTimestamp"].is_null().then_some(("annotations", REPLICAS));
+    for (map, key) in [("labels", SECONDARY_LABEL)].into_iter().chain(annotation) {
+        if let Some(map) = metadata[map].as_object_mut() {
+            map.remove(key);
+        }
+    }
+    volume["spec"]["nodeAffinity"] = only_on(&[metadata["labels"][NODE_LABEL].as_str().unwrap_or_default()]);
+}
+
+/// Whether an update of a volume changes what only [`store`] may.
+pub fn changes_replication(old: &Value, new: &Value) -> bool {
+    let differs = |map: &str, key: &str| old["metadata"][map][key] != new["metadata"][map][key];
+    differs("annotations", REPLICATION)
+        || differs("annotations", REPLICAS)
+        || differs("labels", SECONDARY_LABEL)
+        || differs("labels", NODE_LABEL) && !old["metadata"]["labels"][SECONDARY_LABEL].is_null()
+}

@@ -1,0 +1,318 @@
+//! All calls to DRBD 8.4 and its tools. `chaos/simulator/replicas/drbd.scenarios` has what the protocol assumes of them.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use replica_model::api::PORTS;
+use replica_model::drbd::{Connection, DiskState, Status};
+
+use crate::programs::{run, run_locked};
+
+const PROC: &str = "/proc/drbd";
+/// The current UUID of new metadata. Its lowest bit is the role.
+const UUID_JUST_CREATED: u64 = 4;
+/// What a node receives in all its resynchronizations together, in KiB/s.
+const RESYNC_RATE: usize = 60 << 10;
+/// A silent peer is given up after 5 s, and one whose disk hangs after 30 s. The timeouts are in tenths of a second.
+const NET_OPTIONS: &str = "--protocol=C --cram-hmac-alg=sha256 --csums-alg=sha256 --ping-int=2 --ping-timeout=30 \
+                           --timeout=60 --ko-count=5 --connect-int=2 --socket-check-timeout=5";
+const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --c-fill-target=1M --c-min-rate=10M";
+
+/// A device in `/proc/drbd`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Listed {
+    /// Without [`Status::has_new_generation`].
+    pub status: Status,
+    /// The progress of the resynchronization that it receives, in steps of ten.
+    pub percent: Option<u8>,
+    /// Whether its bitmap marks any block as different from the peer's.
+    pub has_differences: bool,
+}
+
+/// The version of this machine's DRBD. Loads no module.
+///
+/// # Errors
+/// Why it cannot have replicas, and what to do.
+pub async fn drbd_version() -> Result<String, String> {
+    let has_tools =
+        ["/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin"].iter().any(|it| Path::new(it).join("drbdsetup").exists());
+    if !has_tools {
+        return Err("drbdsetup is missing: install drbd-utils".to_owned());
+    }
+    match fs::read_to_string(PROC) {
+        Ok(text) => check_version(&text),
+        Err(_) => match run("modinfo", &["--field=version", "drbd"]).await {
+            Ok(version) => check_version(&format!("version: {version}")),
+            Err(_) => {
+                Err("the kernel has no module drbd: Debian's has it, and Ubuntu's in linux-modules-extra".to_owned())
+            }
+        },
+    }
+}
+
+fn check_version(listing: &str) -> Result<String, String> {
+    let version = listing.split_whitespace().nth(1).unwrap_or("of an unknown version");
+    if !version.starts_with("8.4.") {
+        return Err(format!(
+            "DRBD {version} is not supported: remove drbd-dkms or kmod-drbd, to use the kernel's own 8.4"
+        ));
+    }
+    match parse(listing).into_keys().find(|minor| !u16::try_from(*minor).is_ok_and(|minor| PORTS.contains(&minor))) {
+        Some(minor) => {
+            Err(format!("another program uses DRBD (/dev/drbd{minor}), and Barque would disable its handlers"))
+        }
+        None => Ok(version.to_owned()),
+    }
+}
+
+/// The configured devices, by minor number.
+pub(crate) fn devices() -> Result<BTreeMap<u32, Listed>, String> {
+    match fs::read_to_string(PROC) {
+        Ok(text) => Ok(parse(&text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(format!("failed to read {PROC}: {error}")),
+    }
+}
+
+/// Whether the I/O of a device is suspended.
+pub(crate) fn is_suspended(device: &str) -> bool {
+    let minor = device.trim_start_matches("/dev/drbd").parse().ok();
+    minor.and_then(|minor| devices().ok()?.remove(&minor)).is_some_and(|listed| listed.status.is_suspended)
+}
+
+fn parse(text: &str) -> BTreeMap<u32, Listed> {
+    let mut all: BTreeMap<u32, Listed> = BTreeMap::new();
+    for line in text.lines() {
+        let field = |name: &str| line.split_once(name).and_then(|(_, rest)| rest.split_whitespace().next());
+        if let Some(Ok(minor)) = line.split_once(": cs:").map(|(minor, _)| minor.trim().parse()) {
+            let state = field("cs:").unwrap_or_default();
+            let (disk, peer) = field("ds:").and_then(|both| both.split_once('/')).unwrap_or(("Diskless", ""));
+            let connection = match state {
+                "StandAlone" | "Unconfigured" => Connection::StandAlone,
+                _ if ["Connected", "Sync", "BitMap", "Verify"].iter().any(|it| state.contains(it)) => {
+                    Connection::Connected
+                }
+                _ => Connection::Connecting,
+            };
+            let is_settled = state == "Connected" || state.starts_with("Verify");
+            let status = Status {
+                is_primary: line.contains("ro:Primary"),
+                is_suspended: line.split_whitespace().last().is_some_and(|flags| flags.starts_with('s')),
+                connection,
+                disk: disk_state(disk).unwrap_or(DiskState::Inconsistent),
+                // It can still be reported as up to date while a resynchronization is being prepared.
+                peer_disk: disk_state(peer).filter(|peer| is_settled || *peer != DiskState::UpToDate),
+                has_new_generation: false,
+            };
+            all.insert(minor, Listed { status, percent: (state == "SyncTarget").then_some(0), has_differences: false });
+        } else if let Some(last) = all.values_mut().next_back() {
+            last.has_differences |= field("oos:").is_some_and(|kibibytes| kibibytes != "0");
+            // After a failed flush, DRBD only stops flushing.
+            if field("wo:").is_some_and(|ordering| ordering != "f") {
+                last.status.disk = DiskState::Diskless;
+            }
+            if let Some(percent) = field("sync'ed:").and_then(|it| it.split('.').next()?.parse::<u8>().ok()) {
+                last.percent = last.percent.and(Some(percent / 10 * 10));
+            }
+        }
+    }
+    all
+}
+
+fn disk_state(name: &str) -> Option<DiskState> {
+    match name {
+        "Diskless" | "Failed" => Some(DiskState::Diskless),
+        "Inconsistent" => Some(DiskState::Inconsistent),
+        "Outdated" => Some(DiskState::Outdated),
+        "Consistent" => Some(DiskState::Consistent),
+        "UpToDate" => Some(DiskState::UpToDate),
+        _ => None,
+    }
+}
+
+/// The size of the metadata for a volume: the least that DRBD accepts, and a bit for each 4 KiB.
+pub(crate) fn metadata_bytes(bytes: u64) -> u64 {
+    (1 << 20) + bytes.div_ceil(8 * 4096).next_multiple_of(4096)
+}
+
+/// The size of a block device; 0 if there is none.
+pub(crate) fn device_bytes(device: &str) -> u64 {
+    let sectors = fs::read_to_string(format!("/sys/block/{}/size", device.trim_start_matches("/dev/")));
+    sectors.ok().and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0).saturating_mul(512)
+}
+
+/// The DRBD device on a loop device.
+pub(crate) fn holder(device: &str) -> Option<String> {
+    related(device, "holders").into_iter().find(|holder| holder.starts_with("/dev/drbd"))
+}
+
+/// Whether a device is mounted anywhere, directly or through device-mapper. That ends after its last write-back.
+pub(crate) fn is_mounted(device: &str) -> bool {
+    let has_file_system =
+        |kind: &str| Path::new("/sys/fs").join(kind).join(device.trim_start_matches("/dev/")).exists();
+    has_file_system("ext4") || has_file_system("xfs") || !related(device, "holders").is_empty()
+}
+
+fn related(device: &str, relation: &str) -> Vec<String> {
+    let entries = fs::read_dir(format!("/sys/block/{}/{relation}", device.trim_start_matches("/dev/")));
+    entries.into_iter().flatten().flatten().map(|entry| format!("/dev/{}", entry.file_name().display())).collect()
+}
+
+/// Runs a command of `drbdsetup` for a device whose agent and pods have ended: `resume-io` or `down`. Blocks.
+pub(crate) fn clean_up(command: &str, device: &str) -> io::Result<()> {
+    let object = if command == "down" { resource(device.trim_start_matches("/dev/drbd")) } else { device.to_owned() };
+    let output = std::process::Command::new("drbdsetup").args([command, &object]).output()?;
+    let failed =
+        || io::Error::other(format!("drbdsetup {command}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+    output.status.success().then_some(()).ok_or_else(failed)
+}
+
+fn resource(minor: impl std::fmt::Display) -> String {
+    format!("barque-{minor}")
+}
+
+/// A device, which need not be configured.
+pub(crate) struct Device {
+    pub minor: u16,
+    /// See [`run_locked`].
+    pub lock: File,
+}
+
+impl Device {
+    pub fn path(&self) -> String {
+        format!("/dev/drbd{}", self.minor)
+    }
+
+    /// Its loop devices for data and metadata.
+    pub fn loops(&self) -> Vec<String> {
+        related(&self.path(), "slaves")
+    }
+
+    /// Configures it on two loop devices. `is_new` initializes the metadata first.
+    pub async fn attach(&self, [data, metadata]: &[String; 2], is_new: bool) -> Result<(), String> {
+        drbd_version().await?;
+        if !Path::new(PROC).exists() {
+            run("modprobe", &["drbd"]).await?;
+        }
+        // The default, drbdadm, refuses to resynchronize a resource that has no configuration file.
+        fs::write("/sys/module/drbd/parameters/usermode_helper", "/bin/true")
+            .map_err(|error| format!("failed to set DRBD's usermode_helper: {error}"))?;
+        let (minor, resource) = (self.minor, resource(self.minor));
+        let command = if is_new { "create-md" } else { "apply-al" };
+        self.call("drbdmeta", &format!("--force {minor} v08 {metadata} flex-external {command}")).await?;
+        self.setup(&format!("new-resource {resource} --on-no-data-accessible=suspend-io")).await?;
+        self.setup(&format!("new-minor {resource} {minor} 0")).await?;
+        self.setup(&format!("attach {minor} {data} {metadata} flexible {DISK_OPTIONS} --c-max-rate={RESYNC_RATE}"))
+            .await
+    }
+
+    pub async fn remove(&self) -> Result<(), String> {
+        self.setup(&format!("down {}", resource(self.minor))).await
+    }
+
+    /// `addresses` are its own and the peer's.
+    pub async fn connect(&self, addresses: [SocketAddr; 2], secret: &str, discards: bool) -> Result<(), String> {
+        let (resource, ends) = (resource(self.minor), ends(addresses));
+        let discard = if discards { "--discard-my-data" } else { "" };
+        self.setup(&format!("connect {resource} {ends} {NET_OPTIONS} --shared-secret={secret} {discard}")).await
+    }
+
+    pub async fn disconnect(&self, addresses: [SocketAddr; 2]) -> Result<(), String> {
+        self.setup(&format!("disconnect {} --force", ends(addresses))).await
+    }
+
+    pub async fn promote(&self) -> Result<(), String> {
+        self.setup(&format!("primary {} --force", self.minor)).await
+    }
+
+    pub async fn demote(&self) -> Result<(), String> {
+        self.setup(&format!("secondary {}", self.minor)).await
+    }
+
+    pub async fn outdate(&self) -> Result<(), String> {
+        self.setup(&format!("outdate {}", self.minor)).await
+    }
+
+    pub async fn resume(&self) -> Result<(), String> {
+        self.setup(&format!("resume-io {}", self.minor)).await
+    }
+
+    /// Grows to the size of its disk. The next resynchronization compares the new blocks.
+    ///
+    /// Only while it is disconnected: this waits for pending writes, and holds a lock that `resume-io` needs.
+    pub async fn resize(&self) -> Result<(), String> {
+        self.setup(&format!("resize {} --assume-peer-has-space", self.minor)).await
+    }
+
+    /// Gives it its part of the node's rate, among so many resynchronizations.
+    pub async fn share_rate(&self, among: usize) -> Result<(), String> {
+        self.setup(&format!("disk-options {} --c-max-rate={}", self.minor, RESYNC_RATE / among.max(1))).await
+    }
+
+    /// Whether its metadata is as it was created, and whether it has a bitmap UUID.
+    pub async fn generation(&self) -> Result<(bool, bool), String> {
+        let text = self.call("drbdsetup", &format!("get-gi {}", self.minor)).await?;
+        let mut uuids = text.split(':').map(|uuid| u64::from_str_radix(uuid, 16));
+        match (uuids.next(), uuids.next()) {
+            (Some(Ok(current)), Some(Ok(bitmap))) => Ok((current & !1 == UUID_JUST_CREATED, bitmap != 0)),
+            _ => Err(format!("unexpected output of drbdsetup get-gi: {text}")),
+        }
+    }
+
+    async fn setup(&self, arguments: &str) -> Result<(), String> {
+        self.call("drbdsetup", arguments).await.map(drop)
+    }
+
+    async fn call(&self, program: &str, arguments: &str) -> Result<String, String> {
+        Box::pin(run_locked(&self.lock, program, &Vec::from_iter(arguments.split_whitespace()))).await
+    }
+}
+
+fn ends(addresses: [SocketAddr; 2]) -> String {
+    addresses.map(|address| format!("ipv{}:{address}", if address.is_ipv4() { 4 } else { 6 })).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listing_shows_suspension_progress_and_failed_flushes() {
+        let listed = parse(
+            "version: 8.4.11 (api:1/proto:86-101)\n\n\
+             7800: cs:StandAlone ro:Primary/Unknown ds:UpToDate/DUnknown   s-----\n    ns:0 ep:1 wo:f oos:0\n\
+             7801: cs:SyncTarget ro:Secondary/Primary ds:Inconsistent/UpToDate C r-----\n    ns:0 ep:1 wo:f oos:4\n\
+             \t[=>...] sync'ed: 37.5% (4/8)K\n\
+             7802: cs:Connected ro:Secondary/Primary ds:UpToDate/UpToDate C r----s\n    ns:0 ep:1 wo:d oos:0\n\
+             7803: cs:Unconfigured\n\
+             7804: cs:WFBitMapS ro:Primary/Secondary ds:UpToDate/UpToDate C r-----\n\
+             7805: cs:Unconnected ro:Secondary/Unknown ds:Outdated/DUnknown C r-----\n",
+        );
+        let shown = listed.values().map(|Listed { status: it, percent, .. }| {
+            format!(
+                "{} {} {:?} {:?} {:?} {percent:?}",
+                it.is_primary, it.is_suspended, it.connection, it.disk, it.peer_disk
+            )
+        });
+        let expected = [
+            "true true StandAlone UpToDate None None",
+            "false false Connected Inconsistent None Some(30)",
+            "false false Connected Diskless Some(UpToDate) None",
+            "false false StandAlone Diskless None None",
+            "true false Connected UpToDate None None",
+            "false false Connecting Outdated None None",
+        ];
+        assert_eq!(Vec::from_iter(shown), expected);
+        assert_eq!([listed[&7800].has_differences, listed[&7801].has_differences], [false, true]);
+    }
+
+    #[test]
+    fn drbd_9_and_devices_of_other_programs_are_refused() {
+        assert_eq!(check_version("version: 8.4.11 (api:1)\n7800: cs:Unconfigured").unwrap(), "8.4.11");
+        assert!(check_version("version: 9.2.12 (api:2/proto:118-122)").unwrap_err().contains("DRBD 9.2.12 is not"));
+        assert!(check_version("version: 8.4.11\n 0: cs:Connected").unwrap_err().contains("/dev/drbd0"));
+    }
+}
