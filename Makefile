@@ -35,7 +35,7 @@ export BARQUE_RELEASED
 endif
 
 .PHONY: up down env build images reference test lint check stress fuzz simulate chaos bench differential
-.PHONY: package test-docker test-package test-machines test-drbd test-stories fields
+.PHONY: package test-docker test-package test-machines test-drbd test-replicas test-stories fields
 # The targets that install tools would compete for the lock of apt.
 .NOTPARALLEL:
 
@@ -191,6 +191,10 @@ test-machines: tools-build tools-package tools-test-machines
 # The scenarios of the simulator's model of DRBD on two guests with a real kernel, as root. CASES="paused" selects.
 test-drbd: tools-test-machines
 	tests/machines/drbd.py $(CASES)
+
+# Replicated volumes with agents, Docker and DRBD in two guests, as root. CASES="postgresql" selects.
+test-replicas:
+	@$(MAKE) --no-print-directory test-machines CASES='$(or $(CASES),replica_operations:: replica_failures::)'
 
 # Grades `barque why` on failures from public reports, as root. STORIES="claim- probe-" selects.
 test-stories: build tools-test-stories

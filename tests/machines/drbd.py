@@ -69,9 +69,8 @@ def has_status(machine: Machine, wanted: str) -> bool:
 
 
 def set_link(machines: list[Machine], *, is_cut: bool) -> None:
-    """Isolated ports of a bridge still reach the host."""
     for machine in machines:
-        machine.network.ip("link", "set", machine.port, "type", "bridge_slave", "isolated", "on" if is_cut else "off")
+        machine.set_isolated(is_cut)
 
 
 def step(machines: list[Machine], line: str) -> None:
@@ -89,7 +88,7 @@ def step(machines: list[Machine], line: str) -> None:
     elif word in ("cut", "heal"):
         set_link(machines, is_cut=word == "cut")
     elif word in ("pause", "continue"):
-        (own.cgroup / "cgroup.freeze").write_text("1" if word == "pause" else "0")
+        own.set_paused(word == "pause")
     elif word == "reboot":
         own.power_cut()
         own.power_on()

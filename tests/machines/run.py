@@ -51,7 +51,9 @@ def select(cases: list[Case], words: list[str]) -> list[Case]:
     for word in words:
         if not any(word in case.name for case in cases):
             sys.exit(f"machines: no case has {word!r} in its name; --list shows all")
-    return [case for case in cases if not words or any(word in case.name for word in words)]
+    if not words:
+        return [case for case in cases if not case.name.startswith("replica_")]
+    return [case for case in cases if any(word in case.name for word in words)]
 
 
 def explain(error: Exception) -> str:

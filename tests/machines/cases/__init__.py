@@ -29,4 +29,7 @@ GROUPS = [
     "containers",
     # On lab.guests().
     "encryption",
+    # On lab.replicas(), and only if they are named: `make test-replicas`.
+    "replica_operations",
+    "replica_failures",
 ]

@@ -9,6 +9,7 @@ from harness.cluster import Cluster, join_command
 from harness.lab import Lab
 from harness.machine import Machine
 from harness.process import host, until
+from harness.site import on_each
 
 from .install import interrupt
 from .replacement import manual
@@ -26,13 +27,14 @@ END
 busybox chmod +x /tmp/cgi-bin/rows; exec busybox httpd -f -p 8080 -h /tmp"""
 
 
-def with_images(machines: list[Machine]) -> list[Machine]:
+def with_images(machines: list[Machine], images: tuple[str, ...] = (POSTGRES, TRAEFIK)) -> list[Machine]:
     """Machines reach no registry, so they get the images from the host's engine."""
     host(root.CHECKOUT / "tests/tools/images.sh", "postgres", "traefik")
     with tempfile.NamedTemporaryFile() as archive:
-        host("docker", "save", "-o", archive.name, POSTGRES, TRAEFIK)
-        for machine in machines:
-            machine.run("docker load", stdin=Path(archive.name).read_bytes())
+        host("docker", "save", "-o", archive.name, *images)
+        on_each(
+            machines, lambda machine: machine.run("docker load", stdin=Path(archive.name).read_bytes(), timeout=600)
+        )
     return machines
 
 

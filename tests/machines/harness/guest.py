@@ -57,6 +57,8 @@ def _base_disk() -> Path:
 
 class Guest(Machine):
     program = "/sbin/init"
+    # For two busy guests on a small host: processors that wait for each other spin, and random addresses are translated again.
+    is_lean = False
 
     def create(self) -> None:
         if platform.machine() != "x86_64":
@@ -96,13 +98,13 @@ class Guest(Machine):
             # KVM is missing or hangs on many CI machines.
             "-accel": "tcg",
             "-cpu": "Westmere",
-            "-smp": "2",
+            "-smp": "1" if self.is_lean else "2",
             "-m": "3G",
             "-display": "none",
             "-serial": "stdio",
             "-kernel": f"/boot/{kernel}",
             "-initrd": f"{files}/initramfs",
-            "-append": KERNEL_ARGUMENTS,
+            "-append": KERNEL_ARGUMENTS + " norandmaps init_on_alloc=0 audit=0 cryptomgr.notests" * self.is_lean,
             "-drive": f"file={files}/disk,if=virtio,cache=unsafe",
             "-netdev": f"tap,id=lan,ifname={self.port},script=no,downscript=no",
             # Without checksum offloading, the guest sends frames as they would be on a cable.

@@ -15,6 +15,7 @@ from .site import Site, on_each
 TRIO = "m1", "m2", "m3"
 PAIR = "m4", "guest"
 GUESTS = "m0", "guest1", "guest2"
+REPLICAS = *TRIO, *GUESTS[1:]
 DISPOSABLE = "m5", "m6", "m7", "m8", "m9"
 DUAL_STACK = "podRangeIPv6: fd5f:2c1a:9be4::/56\nserviceRangeIPv6: fd5f:2c1a:9be4:ff00::/112\n"
 # On m1 to m3: what `barque init` or `barque join` printed there.
@@ -54,6 +55,10 @@ class Lab:
     def guests(self) -> Cluster:
         """The shared dual-stack cluster on Debian's kernel: two guests are nodes, and m0 is only a master."""
         return self._shared(GUESTS, self._form_guests)
+
+    def replicas(self) -> Cluster:
+        """The shared cluster for DRBD: two guests are nodes, and m1 to m3 are only masters."""
+        return self._shared(REPLICAS, self._form_replicas)
 
     def fresh(self, count: int = 1, package: Path | None = None) -> list[Machine]:
         """New machines with the package installed and nothing configured. They are removed after the case."""
@@ -100,11 +105,12 @@ class Lab:
         if names not in self._clusters:
             if not self._keep:
                 # One at a time, or they would compete for the processors.
-                for other in TRIO, PAIR, GUESTS:
+                for other in TRIO, PAIR, GUESTS, REPLICAS:
                     self.retire(other)
+            self.site.has_lean_guests = names == REPLICAS
             machines = self.site.boot(*names)
-            masters = machines if names == TRIO else machines[:1]
-            cluster = Cluster(masters, nodes=machines[1:] if names == GUESTS else machines)
+            masters = machines[:3] if names in (TRIO, REPLICAS) else machines[:1]
+            cluster = Cluster(masters, nodes=machines[-2:] if names in (GUESTS, REPLICAS) else machines)
             on_each(machines, self._install)
             if not machines[0].succeeds(f"test -e {FORMED}"):
                 form(cluster)
@@ -148,9 +154,22 @@ class Lab:
         cluster.admin.run("cat >>/etc/barque/master.yaml", stdin=DUAL_STACK.encode())
         _join_guests(cluster, cluster.nodes)
 
+    def _form_replicas(self, cluster: Cluster) -> None:
+        output = cluster.admin.out("barque init --role master")
+        assert 'The storage class "replicated" is' in output, output
+        for master in cluster.masters[1:]:
+            master.run(f"{join_command(output)} --role master")
+        _join_guests(cluster, cluster.nodes, grace_ms=10_000)
+        # A full disk is to reach the replicas, and not to evict their pods.
+        settings = "eviction: {hard: {nodefs.available: 0%, imagefs.available: 0%}}"
+        script = f"echo '{settings}' >>/etc/barque/node.yaml; systemctl restart barque-node"
+        on_each(cluster.nodes, lambda node: node.run(script))
 
-def _join_guests(cluster: Cluster, guests: list[Machine]) -> None:
+
+def _join_guests(cluster: Cluster, guests: list[Machine], grace_ms: int = 40_000) -> None:
     # On a loaded host a guest misses heartbeats for seconds.
-    cluster.admin.run("echo 'timers: {nodeGraceMs: 40000}' >>/etc/barque/master.yaml; systemctl restart barque-master")
+    for master in cluster.masters:
+        master.run(f"echo 'timers: {{nodeGraceMs: {grace_ms}}}' >>/etc/barque/master.yaml")
+        master.run("systemctl restart barque-master")
     until("the master", lambda: cluster.items("namespaces"))
     on_each(guests, lambda guest: guest.run(cluster.token("node"), timeout=600))

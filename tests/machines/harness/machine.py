@@ -108,6 +108,13 @@ class Machine(ABC):
             host("find", self.cgroup, "-depth", "-type", "d", "-delete")
         self._release()
 
+    def set_paused(self, is_paused: bool) -> None:
+        (self.cgroup / "cgroup.freeze").write_text(str(int(is_paused)))
+
+    def set_isolated(self, is_isolated: bool) -> None:
+        """Isolated machines do not reach each other, but all others."""
+        self.network.ip("link", "set", self.port, "type", "bridge_slave", "isolated", "on" if is_isolated else "off")
+
     def shut_down(self, verb: str = "poweroff") -> None:
         """With the verb `reboot`, too, the machine stays off until `power_on`."""
         # The command may be killed by the shutdown that it has started.

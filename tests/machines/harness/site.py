@@ -35,13 +35,16 @@ class Site:
         self.name = name
         self.directory = SITES / name
         self.network = Network(name)
+        self.has_lean_guests = False
 
     def machine(self, name: str) -> Machine:
         """Returns `m0`…`m9` (192.168.50.10…19), `guest` (.20), `guest1`, `guest2`, `bare1` or `bare2`, whether it exists or not."""
         if re.fullmatch(r"m[0-9]", name):
             return NamespaceMachine(self.network, name, 10 + int(name[1]), self.directory / name)
         if re.fullmatch(r"guest[12]?", name):
-            return Guest(self.network, name, 20 + int(name[5:] or 0), self.directory / name)
+            guest = Guest(self.network, name, 20 + int(name[5:] or 0), self.directory / name)
+            guest.is_lean = self.has_lean_guests
+            return guest
         if re.fullmatch(r"bare[12]", name):
             return BareGuest(self.network, name, 22 + int(name[4]), self.directory / name)
         raise Failure(f"invalid machine {name!r}: use m0 to m9, guest, guest1, guest2, bare1 or bare2")
