@@ -120,7 +120,7 @@ fn choose(volumes: &Volumes, claim: &str, wanted: Option<&str>) -> Result<(Promo
         copies.message
     );
     if node == record.secondary.node && record.was_partly_overwritten() {
-        loss += " This copy's resynchronization was interrupted, so its data may be corrupt: prefer a backup.";
+        loss += " If a resynchronization had begun, this copy may be corrupt: prefer a backup.";
     }
     Ok((Promotion { volume: copies.volume, node, based_on: record.version }, loss))
 }

@@ -117,7 +117,7 @@ def test_deleted_and_restored_files_and_full_disks_lose_no_write(lab: Lab) -> No
     first.run(
         f"systemctl stop barque-node; drbdsetup down $(drbdsetup show | grep -o 'barque-[0-9]*'); mv /root/old/* {VOLUMES}; systemctl start barque-node"
     )
-    writer.await_writes(second)
+    until("the connection", lambda: first.succeeds("grep cs:Connected /proc/drbd"), every=2)
     writer.settle()
     second.run(f"rm {image}")
     writer.await_writes(first)
@@ -127,6 +127,7 @@ def test_deleted_and_restored_files_and_full_disks_lose_no_write(lab: Lab) -> No
     try:
         second.run(f"ln {image} /root/taken")
         for node in cluster.nodes:
+            node.run(f"rm -rf {VOLUMES}/deleted/*")
             node.run("fallocate -l 20G /root/filler || true; cat /dev/zero >/root/rest || true")
         second.run(f"rm {image}")
         writer.await_message("free up disk space")

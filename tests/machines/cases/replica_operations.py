@@ -98,7 +98,7 @@ def test_block_and_xfs_volumes_of_one_pod_idle_and_move_together_with_encryption
 
     def usage() -> float:
         """The CPU seconds of the agent and of DRBD in 20 s."""
-        ticks = "for pid in $(pgrep 'barque|drbd'); do cut -d' ' -f14-17 /proc/$pid/stat; done | xargs"
+        ticks = "for pid in $(pgrep 'barque|drbd'); do cut -d' ' -f14-17 /proc/$pid/stat || true; done | xargs"
         before, after = second.out(f"{ticks}; sleep 20; {ticks}").splitlines()
         return (sum(map(int, after.split())) - sum(map(int, before.split()))) / 100
 
@@ -130,6 +130,7 @@ def test_block_and_xfs_volumes_of_one_pod_idle_and_move_together_with_encryption
     cluster.admin.run("barque net encryption on")
     try:
         until("the routers' addresses", lambda: first.out("drbdsetup show").count(".254:78") == 4, every=2)
+        assert [claim.await_health() for claim in claims] == [[first, second]] * 2
         cluster.exec("files", "echo file >/data/text; echo block | dd of=/dev/raw conv=fsync")
         cluster.kubectl("delete pod files")
         cluster.start(pod(second.name))

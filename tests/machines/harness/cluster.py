@@ -81,7 +81,9 @@ class Cluster:
 
     def leader(self) -> Machine:
         text = self.admin.out(f"barque status --kubeconfig {KUBECONFIG}")
-        return next(master for master in self.masters if re.search(rf"^Leader {master.name}\b", text, re.MULTILINE))
+        leaders = [master for master in self.masters if re.search(rf"^Leader {master.name}\b", text, re.MULTILINE)]
+        assert leaders, text
+        return leaders[0]
 
     def wait_healthy(self) -> None:
         """Waits until exactly this cluster's nodes are Ready and all its masters vote."""

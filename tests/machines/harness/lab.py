@@ -58,7 +58,12 @@ class Lab:
 
     def replicas(self) -> Cluster:
         """The shared cluster for DRBD: two guests are nodes, and m1 to m3 are only masters."""
-        return self._shared(REPLICAS, self._form_replicas)
+        cluster = self._shared(REPLICAS, self._form_replicas)
+        # The cases count DRBD devices, so the volumes of a failed one have to go.
+        for name in {claim["metadata"]["namespace"] for claim in cluster.items("pvc -A")}:
+            cluster.kubectl(f"delete namespace {name} --wait=false --ignore-not-found")
+        until("the volumes of earlier cases to go", lambda: not cluster.items("pv"), every=1)
+        return cluster
 
     def fresh(self, count: int = 1, package: Path | None = None) -> list[Machine]:
         """New machines with the package installed and nothing configured. They are removed after the case."""

@@ -29,6 +29,8 @@ const EXCHANGE_DEADLINE: Duration = Duration::from_secs(3);
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 /// How long steps fail before that is reported. A device stays busy for a moment after its pods were killed.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// How long a primary waits for a requested takeover before it asks to continue alone.
+const TAKEOVER_DEADLINE: Duration = Duration::from_secs(20);
 const FAILURE_CHARS_MAX: usize = 400;
 
 /// What wakes a worker.
@@ -63,6 +65,8 @@ struct Memory {
     secret: Option<(Version, String)>,
     peer: Report,
     handover: Option<i64>,
+    /// The earliest time to request a fence while a takeover is expected.
+    yields_until: Option<Instant>,
     /// The size for which the device was last resized.
     resized_for: u64,
     /// The attempts to connect since the peers were last connected, and the time of the last.
@@ -146,6 +150,12 @@ impl Worker {
         let node = self.replica.context.node.clone();
         let (mut local, is_primary) = (self.replica.observe(&record).await?, record.primary.node == node);
         self.update_report(&record, &local, hint);
+        // The last report lets the secondary take over without waiting for missed heartbeats.
+        if hint.is_stopping && local.device.is_none() && self.memory.attached.is_some() {
+            let result = Box::pin(self.exchange(None)).await;
+            self.memory.attached = None;
+            return result.map(|_| Next::Wait(Duration::ZERO));
+        }
         self.memory.attached = local.device.map(|_| self.replica.context.attached_replicas.subscribe());
         self.memory.is_released &= record.phase == Phase::Retired;
         match (record.phase, local.device) {
@@ -175,6 +185,13 @@ impl Worker {
             decide(&node, &record, &local).or_else(|| self.needs_new_connection(&local).then_some(Action::Disconnect));
         if local.is_published && action != Some(Action::Unpublish) {
             self.replica.files.publish(&self.replica.device);
+        }
+        // The secondary disconnects in order to take over. A fence would make its copy stale instead.
+        let yields = action == Some(Action::Request(Request::Fence)) && record.expects_takeover();
+        self.memory.yields_until =
+            yields.then(|| self.memory.yields_until.unwrap_or(Instant::now() + TAKEOVER_DEADLINE));
+        if self.memory.yields_until.is_some_and(|until| Instant::now() < until) {
+            return Ok(Next::Wait(RETRY));
         }
         match action {
             Some(action) => self.act(action, &local, is_primary).await,
