@@ -74,7 +74,7 @@ async fn only_the_nodes_of_a_volume_change_its_record_and_get_its_secret() {
     let level = level::record(state::level::REPLICATED_VOLUMES, "u", base::clock::now()).unwrap();
     world.direct.write(vec![Change::Put { key: level::record_key(), object: Arc::new(level) }]);
     assert_eq!(send(node("n3"), EXCHANGE).await.expect(200)["volume"], created);
-    let secret = async |name| send(node(name), EXCHANGE).await.expect(200)["secret"][1].take();
+    let secret = async |name| send(node(name), EXCHANGE).await.expect(200)["secret"][1].clone();
     let [first, second, other] = [secret("n1").await, secret("n2").await, secret("n3").await];
     assert!(first.as_str().unwrap().len() == 32 && first == second && other.is_null());
     let user = || Caller::authenticated("u", Vec::new());
