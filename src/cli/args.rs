@@ -7,9 +7,11 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use configuration::RuntimeChoice;
 
+use crate::access::args::{AccessArgs, RevokeArgs};
 use crate::admin::backup_store::args::{RestoreArgs, SelectionArgs, SiteArgs, StoreCommand};
 use crate::daemons::hollow_args::HollowArgs;
 use crate::flags;
+pub use crate::flags::AdministratorOptions;
 use crate::insight::args::{DashboardArgs, HistoryArgs, PlanArgs, UndeleteArgs, WhyArgs};
 use crate::logging::LogArgs;
 use crate::machine::doctor::args::DoctorArgs;
@@ -96,6 +98,10 @@ pub enum Command {
     Upgrade(UpgradeArgs),
     /// Print a kubeconfig for a user, renew this machine's own, or update the masters in one
     Kubeconfig(KubeconfigArgs),
+    /// List who has access to the cluster, by which credential, and until when
+    Access(AccessArgs),
+    /// Revoke the credentials of a user or a node, or a single one, and end their open streams
+    Revoke(RevokeArgs),
     /// Show the release, commit, Kubernetes API version and data format
     Version(VersionArgs),
     /// Print a shell completion script
@@ -540,17 +546,6 @@ pub struct KeysReplaceArgs {
     pub dry_run: bool,
     #[command(flatten)]
     pub options: AdministratorOptions,
-}
-
-/// Flags shared by administrative commands.
-#[derive(Debug, Args)]
-pub struct AdministratorOptions {
-    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]
-    #[arg(long)]
-    pub kubeconfig: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Text)]
-    pub output: Output,
 }
 
 /// `barque net`.

@@ -102,6 +102,9 @@ pub enum Error {
     /// A command for the backup store has failed.
     #[error("{0}")]
     Backup(String),
+    /// A request about credentials was refused.
+    #[error("{0}")]
+    Access(String),
     /// The problems of `why` or `plan`, which were shown already.
     #[error("problems were found")]
     ProblemsFound,

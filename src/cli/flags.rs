@@ -1,12 +1,28 @@
-//! Parsers of the values of flags.
+//! Flags that several commands share, and parsers of their values.
 
+use std::path::PathBuf;
 use std::time::Duration;
+
+use clap::Args;
+
+use crate::output::Output;
 
 /// The cluster's signer issues certificates for ten minutes to a year.
 const LIFE_MIN: Duration = Duration::from_mins(10);
 const LIFE_MAX: Duration = Duration::from_hours(365 * 24);
 /// The longest common name of a certificate.
 const NAME_BYTES_MAX: usize = 64;
+
+/// Flags shared by administrative commands.
+#[derive(Debug, Args)]
+pub struct AdministratorOptions {
+    /// Administrator's kubeconfig [default: $KUBECONFIG, else .barque/kubeconfig, else /etc/barque/kubeconfig, else ~/.kube/config]
+    #[arg(long)]
+    pub kubeconfig: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Text)]
+    pub output: Output,
+}
 
 /// Parses a duration as kubectl does (`90s`, `1h30m`), or whole days (`30d`).
 pub fn duration(text: &str) -> Result<Duration, String> {

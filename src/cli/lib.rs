@@ -1,5 +1,6 @@
 //! The `barque` command: arguments in, exit code out.
 
+mod access;
 mod admin;
 mod args;
 mod daemons;
@@ -123,6 +124,8 @@ async fn run(command: Command) -> Result<(), Error> {
             (None, None) if args.servers.is_empty() => kubeconfig::member::print_for_others(args).await,
             (None, None) => kubeconfig::run(args),
         },
+        Command::Access(args) => Box::pin(access::list::run(args)).await,
+        Command::Revoke(args) => Box::pin(access::revoke::run(args)).await,
         Command::Version(args) => version::run(&args),
         Command::Completion(args) => manual::completion(&args),
         Command::Man(args) => manual::man(&args),

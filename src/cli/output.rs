@@ -1,6 +1,9 @@
 //! The flag `-o`, and tables.
 
 use clap::ValueEnum;
+use explain::text::printable_json;
+use serde::Serialize;
+use serde_json::json;
 
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -9,6 +12,15 @@ pub enum Output {
     Text,
     /// JSON with stable keys
     Json,
+}
+
+/// Prints an answer. A reader that has gone, as `head` does, is no error.
+pub fn show(output: Output, answer: &impl Serialize, text: impl FnOnce() -> String) {
+    let text = match output {
+        Output::Json => printable_json(&json!(answer)),
+        Output::Text => text(),
+    };
+    let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
 }
 
 /// A table whose columns are as wide as their cells.

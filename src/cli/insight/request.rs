@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use client::{Call, Client, Kubeconfig};
-use explain::text::{printable, printable_json};
+use explain::text::printable;
 use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::admin::quorum;
-use crate::args::Output;
+pub use crate::output::show;
 use crate::{Error, kubeconfig};
 
 /// What to say when [`is_unknown_route`].
@@ -40,13 +40,4 @@ pub async fn ask<T: DeserializeOwned>(client: &Client, path: &str, question: &im
     })?;
     serde_json::from_value(answer)
         .map_err(|error| Error::Insight(format!("failed to decode the master's answer: {error}")))
-}
-
-/// Prints an answer. A reader that has gone, as `head` does, is no error.
-pub fn show(output: Output, answer: &impl Serialize, text: impl FnOnce() -> String) {
-    let text = match output {
-        Output::Json => printable_json(&json!(answer)),
-        Output::Text => text(),
-    };
-    let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
 }

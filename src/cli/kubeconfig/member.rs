@@ -43,7 +43,7 @@ pub async fn print_for_others(mut args: KubeconfigArgs) -> Result<(), Error> {
     let usage = |reason: &str| Error::Usage(format!("{reason}: pass the API addresses with --servers HOST:PORT"));
     let own = Member::discover()?.master.filter(|own| own.dir == args.dir);
     let own = own.ok_or_else(|| usage(&format!("{} does not describe a master in --dir", machine::MASTER_CONFIG)))?;
-    let (authority, credential) = master::administrator(&own.dir)?;
+    let (authority, credential) = master::temporary_administrator(&own.dir)?;
     let views = survey(&[own.api.parse()?], &authority.serving()?, credential).await?;
     if status::best(&views).is_none() {
         return Err(usage("this machine's master does not answer"));
@@ -136,7 +136,7 @@ pub fn uninstall(cluster: Option<&str>) -> Result<Vec<String>, Error> {
 }
 
 /// The id of the cluster for which [`install`] has written the member's own file.
-fn installed_id() -> Option<String> {
+pub fn installed_id() -> Option<String> {
     Document::parse(&std::fs::read_to_string(machine::KUBECONFIG).ok()?).ok()?.member_id()
 }
 

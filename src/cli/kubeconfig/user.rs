@@ -34,7 +34,8 @@ pub async fn run(user: &str, args: &KubeconfigArgs) -> Result<(), Error> {
         let notes = quorum::guard(&client, roles::apply(&client, user, None)).await?;
         notes.iter().for_each(|note| eprintln!("{note}"));
         eprintln!(
-            "User {user} has no binding of `barque kubeconfig` now. Its certificates stay valid until they expire."
+            "User {user} has no binding of `barque kubeconfig` now. Its certificates stay valid until they expire, or \
+             until `barque revoke user/{user}`."
         );
         return Ok(());
     };

@@ -13,6 +13,7 @@ use crate::access::authentication::Authenticator;
 use crate::access::authorization::Authorizer;
 use crate::access::backlog::Backlog;
 use crate::access::limiter::{Limiter, Permit};
+use crate::access::revocation::Revocations;
 use crate::access::signing_keys::SigningKeys;
 use crate::cluster::Cluster;
 use crate::describe::openapi::custom::{DescribedKinds, DocumentCache};
@@ -39,6 +40,7 @@ pub struct Api {
     pub registry: Arc<Registry>,
     pub authenticator: Authenticator,
     pub authorizer: Authorizer,
+    pub revocations: Revocations,
     pub cluster: Arc<dyn Cluster>,
     pub options: Options,
     pub stopping: Stopping,
@@ -125,6 +127,7 @@ impl Api {
             documents: DocumentCache::default(),
             authenticator: Authenticator::new(store.clone(), SigningKeys::new(cluster.signing_seal())),
             authorizer: Authorizer::new(store.clone()),
+            revocations: Revocations::new(store.clone()),
             store,
             registry,
             stopping,

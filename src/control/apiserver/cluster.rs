@@ -117,6 +117,11 @@ pub trait Cluster: Send + Sync + 'static {
         None
     }
 
+    /// The names of the CAs whose client certificates this master accepts.
+    fn client_issuers(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The backups on this master.
     fn backups(&self) -> Value {
         Value::Null

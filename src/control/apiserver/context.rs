@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Uri};
 use identity::Caller;
 use objects::{Kind, Status};
@@ -14,10 +16,13 @@ use crate::access::audit::AuditContext;
 use crate::access::authorization::{Authorizer, enforce};
 use crate::api::Api;
 use crate::describe::{object, table};
+use crate::errors;
+use crate::http::body::{self, Incoming};
 use crate::http::negotiate::Form;
 use crate::http::query::Query;
 use crate::http::reply::{self, Response};
 use registry::Target;
+use registry::access::Proof;
 
 /// Most characters of a client's text in a log line.
 const LOGGED_CHARS_MAX: usize = 200;
@@ -30,6 +35,8 @@ pub struct RequestContext {
     pub caller: Caller,
     /// The user who impersonates the caller.
     pub impersonated_by: Option<String>,
+    /// The credential of the request, if it can be revoked.
+    pub proof: Option<Proof>,
     /// HTTP method.
     pub method: Method,
     /// Path and query as they were sent.
@@ -65,6 +72,22 @@ impl RequestContext {
     /// As [`store::Store::fresh`].
     pub async fn latest(&self) -> Result<State, store::Error> {
         if self.caught_up { Ok(self.api.store.current()) } else { self.api.store.fresh(self.store_deadline()).await }
+    }
+
+    /// Reads the body, and checks the credential again: a client can delay its body until after a revocation.
+    ///
+    /// # Errors
+    /// 401; and as [`body::read`].
+    pub async fn read_body(&self, body: Incoming, bytes_max: usize) -> Result<Bytes, Status> {
+        let bytes = body::read(body, bytes_max).await?;
+        self.proof.iter().try_for_each(|proof| proof.check(&self.api.store.shared())).map_err(errors::unauthorized)?;
+        Ok(bytes)
+    }
+
+    /// Ends when an upgraded connection must: the server stops, or the credential is revoked.
+    pub fn stream_end(&self) -> BoxFuture<'static, ()> {
+        let (stopping, revoked) = (self.api.stopping.clone(), self.api.revocations.revoked(self.proof.as_ref()));
+        Box::pin(async move { stopping.unless(revoked).await.unwrap_or_default() })
     }
 
     /// Refuses what the caller may not do, and adds the decision to the audit log.

@@ -4,6 +4,11 @@ use objects::Status;
 
 pub use registry::errors::{modified, read, status, too_large, too_many};
 
+/// 401 with its cause, which kubectl prints.
+pub fn unauthorized(cause: impl std::fmt::Display) -> Status {
+    Status::new(401, "Unauthorized", format!("Unauthorized: {cause}"))
+}
+
 /// 405: the path exists, the method does not.
 pub fn method_not_allowed() -> Status {
     Status::new(405, "MethodNotAllowed", "the server does not allow this method on the requested resource")

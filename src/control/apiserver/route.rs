@@ -21,6 +21,8 @@ pub enum Route {
     Metrics,
     /// `/barque/v1/…`.
     Barque(BarqueApi),
+    /// Those of them that manage credentials.
+    Access(AccessApi),
     /// OpenID discovery of the issuer of service account tokens.
     OpenId(OpenId),
     /// Discovery and OpenAPI.
@@ -49,6 +51,15 @@ pub enum OpenId {
     Configuration,
     /// The public keys.
     Keys,
+}
+
+/// An endpoint that manages credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccessApi {
+    /// Who has access.
+    Inventory,
+    /// Revocation.
+    Revocations,
 }
 
 /// One of Barque's own endpoints.
@@ -127,6 +138,8 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         }
         replica_model::api::EXCHANGE => return Ok(Route::Barque(BarqueApi::Replicas)),
         replica_model::api::PROMOTE => return Ok(Route::Barque(BarqueApi::ReplicaPromotion)),
+        access_model::api::ACCESS => return Ok(Route::Access(AccessApi::Inventory)),
+        access_model::api::REVOCATIONS => return Ok(Route::Access(AccessApi::Revocations)),
         "/barque/v1/why" => return Ok(Route::Barque(BarqueApi::Why)),
         "/barque/v1/plan" => return Ok(Route::Barque(BarqueApi::Plan)),
         "/barque/v1/history" => return Ok(Route::Barque(BarqueApi::History)),

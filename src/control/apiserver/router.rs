@@ -40,6 +40,7 @@ use crate::subresource::{self, Subresource};
 use crate::verbs::{create, delete, get, list, patch, update, watch};
 use crate::{errors, metrics, resource_metrics, reviews};
 use registry::Target;
+use registry::access::Proof;
 use registry::custom_resources::crd;
 
 /// What a handler gets beyond its deadline, so that the clearer error of the store comes first.
@@ -54,13 +55,12 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
     let started = Instant::now();
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let path = uri.path();
-    let mut summary =
-        Summary { user: caller.user.clone(), verb: "other", resource: String::new(), impersonated: String::new() };
+    let mut summary = Summary { user: caller.user.clone(), verb: "other", ..Summary::default() };
     let _inflight = api.metrics.inflight();
     let encoding = ResponseEncoding::of(&request);
     let audit = AuditContext::begin(api.options.audit.clone(), from, &caller, &request);
     let response = match dispatch(Arc::clone(&api), from, caller, request, &mut summary, &audit).await {
-        Ok(response) => response,
+        Ok(response) => api.revocations.guard(summary.proof.as_ref(), response),
         Err(status) => {
             audit.record_error(&status);
             // A refused join has a log line of its own, with more details.
@@ -111,13 +111,15 @@ fn check_epoch(api: &Api, headers: &HeaderMap) -> Result<(), Status> {
     Ok(())
 }
 
-/// What logs and metrics contain of a request.
+/// What is known of a request once it is dispatched.
+#[derive(Default)]
 struct Summary {
     user: String,
     verb: &'static str,
     resource: String,
     /// The impersonated user; empty for none.
     impersonated: String,
+    proof: Option<Proof>,
 }
 
 async fn dispatch(
@@ -165,6 +167,7 @@ async fn dispatch(
     let store_deadline = Instant::now() + store::DEADLINE.min(api.options.request_deadline);
     audit_attributes(audit, &route, &parts, query.as_ref().ok());
     let has_certificate = !caller.is_anonymous();
+    summary.proof = parts.extensions.get().map(|shown| api.authenticator.check_certificate(from, shown)).transpose()?;
     let real = api.authenticator.caller(from, caller, &mut parts.headers, store_deadline).await?;
     if real.is_anonymous() || authentication::is_removed_master(&api.store, &real) {
         return Err(Status::unauthorized());
@@ -229,6 +232,7 @@ async fn dispatch(
         api: Arc::clone(&api),
         caller,
         impersonated_by,
+        proof: summary.proof.clone(),
         method: parts.method,
         uri: parts.uri,
         headers: parts.headers,
@@ -258,6 +262,10 @@ async fn dispatch(
         Route::Barque(BarqueApi::BackupStore) => {
             let _permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
             within(deadline, Box::pin(barque_api::backup_store::answer(&context, body))).await
+        }
+        Route::Access(which) => {
+            let _permit = api.acquire(RequestClass::Read, &context.caller).await?;
+            within(deadline, Box::pin(barque_api::access::answer(&context, which, body))).await
         }
         Route::Barque(which) => {
             let class = if which == BarqueApi::Heartbeat { RequestClass::Heartbeat } else { RequestClass::Read };
@@ -367,7 +375,7 @@ async fn resource(
         let bytes = match verb {
             Verb::Get | Verb::List | Verb::Watch => Default::default(),
             _ if streams => Default::default(),
-            _ => body::read(body, context.api.options.body_bytes_max).await?,
+            _ => context.read_body(body, context.api.options.body_bytes_max).await?,
         };
         let (pacer, large) = (Arc::clone(&permit.pacer), bytes.len() >= LARGE_BODY_BYTES);
         let handler = pin!(async {
@@ -378,8 +386,15 @@ async fn resource(
                 (None, Verb::List) => list::list(context, target, permit).await,
                 (None, Verb::Watch) => {
                     let events = watch::watch(context, target, permit).await?;
-                    let (method, headers, stopping) = (&context.method, &context.headers, &context.api.stopping);
-                    websocket::upgrade_if_asked(method, headers, stopping, events, upgrade, Framing::Events).await
+                    websocket::upgrade_if_asked(
+                        &context.method,
+                        &context.headers,
+                        || context.stream_end(),
+                        events,
+                        upgrade,
+                        Framing::Events,
+                    )
+                    .await
                 }
                 (None, Verb::Create) => create::create(context, target, &bytes).await,
                 (None, Verb::Update) => update::update(context, target, &bytes).await,

@@ -18,10 +18,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use identity::Caller;
+use identity::handshake::Accepted;
 use identity::tls::ServerTls;
 use objects::Status;
 use registry::Registry;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -79,6 +79,10 @@ pub fn serve(
         let mut connections = JoinSet::new();
         let mut handshakes = Handshakes { most: api.options.connections_max, oldest_first: VecDeque::new() };
         let mut failures = 0;
+        // Aborted when the server ends.
+        let mut background = JoinSet::new();
+        let following = Arc::clone(&api);
+        background.spawn(async move { following.revocations.run().await });
         while let Some(accepted) = stopping.unless(listener.accept()).await {
             while connections.try_join_next().is_some() {}
             match accepted {
@@ -183,7 +187,7 @@ async fn handshake(
     tls: Arc<ServerTls>,
     stream: TcpStream,
     from: SocketAddr,
-) -> Option<(impl AsyncRead + AsyncWrite + Unpin + Send + 'static, Caller)> {
+) -> Option<(Accepted<TcpStream>, Caller)> {
     // Small events are sent at once.
     stream.set_nodelay(true).ok()?;
     match identity::handshake::accept(tls, stream).await {
@@ -196,10 +200,14 @@ async fn handshake(
 
 async fn connection(
     api: Arc<Api>,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Accepted<TcpStream>,
     (from, caller): (SocketAddr, Caller),
     watcher: hyper_util::server::graceful::Watcher,
 ) {
+    let certificate = match stream.client_certificate() {
+        Ok(certificate) => certificate.map(Arc::new),
+        Err(error) => return debug!(%from, %error, "closing a connection with an unreadable certificate"),
+    };
     let _counted = api.metrics.connection();
     let head_deadline = api.options.head_deadline;
     let requested = Arc::new(AtomicBool::new(false));
@@ -209,6 +217,9 @@ async fn connection(
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         requested.store(true, Ordering::Relaxed);
         let mut request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
+        if let Some(certificate) = &certificate {
+            request.extensions_mut().insert(Arc::clone(certificate));
+        }
         let unread = UnreadBody::track(&mut request).map(|unread| (unread, Arc::clone(&has_unread_input)));
         let (api, caller) = (Arc::clone(&api), caller.clone());
         // In a box: HTTP/2 keeps the memory of this future until the response's body ends, for a watch its whole life.

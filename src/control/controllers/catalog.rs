@@ -6,7 +6,7 @@ use objects::CompactSort;
 use store::Liveness;
 
 use crate::access::{
-    bootstrap_policy, certificates, cluster_authentication_trust, cluster_role_aggregation, data_keys,
+    bootstrap_policy, certificates, cluster_authentication_trust, cluster_role_aggregation, data_keys, expired_records,
     service_account_tokens, service_accounts, signing_keys, token_cleaner,
 };
 use crate::extensions::{api_services, crd, validating_policy_status};
@@ -42,6 +42,7 @@ const CATALOG: &[Entry] = &[
     at_once(|with| Arc::new(node::NetworkEncryption::new(with.context()))),
     at_once(|with| Arc::new(reachability::Reachability::new(with.context()))),
     at_once(|with| Arc::new(token_cleaner::TokenCleaner::new(with.context()))),
+    at_once(|with| Arc::new(expired_records::ExpiredRecords(with.context()))),
     at_once(|with| Arc::new(job::Jobs::new(with.context()))).in_plans(10),
     at_once(|with| Arc::new(cronjob::CronJobs::new(with.context()))),
     at_once(|with| Arc::new(disruption::DisruptionBudgets::new(with.context()))).in_plans(11),

@@ -12,6 +12,7 @@
 //! conflict. A [`Draft`] collects several objects for one transaction, as controllers need it; bindings of pods and records
 //! that no client writes go into it as they are.
 
+pub mod access;
 mod address_pools;
 pub mod admission;
 mod allocation;

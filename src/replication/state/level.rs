@@ -13,8 +13,8 @@
 ///
 /// 1. Release 0.1.0; without a record a cluster is at this level.
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
-/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`] and
-///    [`REPLICATED_VOLUMES`].
+/// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`],
+///    [`REPLICATED_VOLUMES`] and [`ACCESS_RECORDS`].
 pub const LEVEL: u32 = 3;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -45,6 +45,9 @@ pub const BACKUP_STORE: u32 = 3;
 
 /// The level from which volumes are replicated. Older masters would not answer their nodes.
 pub const REPLICATED_VOLUMES: u32 = 3;
+
+/// The level from which credentials are recorded and can be revoked. Older masters would ignore those records.
+pub const ACCESS_RECORDS: u32 = 3;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

@@ -8,6 +8,7 @@
 //!
 //! Agents, the scheduler, controllers and small updates have a reserve above the limit.
 
+use access_model::{Record, Revocation};
 use objects::sealing::DATA_KEYS;
 use state::{Change, Origin, State, Transaction};
 
@@ -46,7 +47,8 @@ const RESERVED_RESOURCES: [&str; 2] = [DATA_KEYS, "controllerrevisions.apps"];
 /// - Updates by agents and controllers have no bound here. Statuses are removed with their objects, and some objects
 ///   are only deleted after a controller has written down its progress.
 ///
-/// Events have no part in the reserve, whatever their origin.
+/// Events have no part in the reserve, whatever their origin. Revocations are always accepted, because they stop whoever
+/// fills the state.
 ///
 /// # Errors
 /// [`Error::Full`].
@@ -60,6 +62,7 @@ pub(crate) fn check(state: &State, transaction: &Transaction, max: u64) -> Resul
     let is_small = after - bytes <= SMALL_BYTES_MAX || changes.iter().all(|change| is_being_deleted(state, change));
     let bound = match transaction.origin {
         _ if changes.iter().any(|change| resource(change) == EVENTS) => max,
+        _ if changes.iter().all(|change| resource(change) == Revocation::RESOURCE) => return Ok(()),
         Origin::Client(_) | Origin::Editor { .. } if !created.is_empty() || !is_small => max,
         Origin::Client(_) | Origin::Editor { .. } => max.saturating_add(max / 16),
         Origin::Node(_) | Origin::Leader(_) if created.is_empty() => return Ok(()),

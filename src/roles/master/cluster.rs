@@ -279,6 +279,10 @@ impl Cluster for Serving {
         in_use.then(|| json!({"version": record.version(), "clients": clients.pem(), "serving": serving.pem()}))
     }
 
+    fn client_issuers(&self) -> Vec<String> {
+        self.authority.clients().iter().flat_map(identity::client_certificate::issuers).collect()
+    }
+
     fn backups(&self) -> Value {
         self.backups.list()
     }

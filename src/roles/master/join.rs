@@ -71,6 +71,7 @@ pub async fn answer(serving: &Serving, request: Value) -> Result<Value, Status> 
     check(&serving.store, &token, counted_as, &joiner).await?;
     let mut answer = request.prepare(serving, role)?;
     if role == JoinRole::Node {
+        node_name::check_not_revoked(&serving.store.current(), &request.name, &token)?;
         node_name::check_free(&serving.store, &request.name).await?;
     }
     {

@@ -460,6 +460,16 @@ pub fn administrator(dir: &Path) -> Result<(Authority, identity::Credential), Er
     Ok((authority, credential))
 }
 
+/// As [`administrator`], for a command that does not save the credential.
+///
+/// # Errors
+/// As [`administrator`].
+pub fn temporary_administrator(dir: &Path) -> Result<(Authority, identity::Credential), Error> {
+    let (authority, _) = administrator(dir)?;
+    let credential = authority.temporary_administrator("admin")?;
+    Ok((authority, credential))
+}
+
 /// Whether the master in this folder was removed from its cluster.
 pub fn was_removed(dir: &Path) -> bool {
     record::load(dir).ok().flatten().is_some_and(|(record, _)| record.removed)

@@ -1,4 +1,4 @@
-//! A node whose certificate the masters no longer accept: it has expired, is not valid yet, or is of keys that were
+//! A node whose certificate the masters no longer accept: it has expired, is not valid yet, was revoked, or is of keys that were
 //! replaced. The node joins again as soon as it has a usable token, and logs how to get one. Its pods run on meanwhile.
 
 use std::path::Path;
@@ -90,6 +90,9 @@ impl Rejoin<'_> {
     /// Why the node is locked out; `None` if it is not, or if the masters are only unreachable.
     async fn lockout(&self) -> Option<String> {
         let masters = self.client.endpoints();
+        if masters.is_unauthorized() {
+            return Some("this node's certificate was revoked".to_owned());
+        }
         if masters.view().masters.iter().any(|master| master.condition == Condition::Good) {
             return None;
         }

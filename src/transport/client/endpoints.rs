@@ -8,6 +8,7 @@ use crate::limits::{MASTERS_MAX, REASON_CHARS_MAX};
 use crate::{Address, Error};
 use jiff::Timestamp;
 use serde::Serialize;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -67,6 +68,7 @@ struct Shared {
     list: Mutex<List>,
     // Counts changes of the list itself, not of health.
     replaced: watch::Sender<u64>,
+    is_unauthorized: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -291,9 +293,21 @@ impl Endpoints {
         reasons.join("; ")
     }
 
+    /// Notes whether the masters answer, but refuse the caller's credential.
+    pub fn set_unauthorized(&self, is_unauthorized: bool) {
+        self.shared.is_unauthorized.store(is_unauthorized, Ordering::Relaxed);
+    }
+
+    /// What [`Self::set_unauthorized`] has noted.
+    pub fn is_unauthorized(&self) -> bool {
+        self.shared.is_unauthorized.load(Ordering::Relaxed)
+    }
+
     fn start(masters: Vec<Master>, current: usize) -> Self {
         let list = Mutex::new(List { masters, configured: Vec::new(), current, failures: 0, switched: None });
-        Self { shared: Arc::new(Shared { list, replaced: watch::Sender::new(0) }) }
+        Self {
+            shared: Arc::new(Shared { list, replaced: watch::Sender::new(0), is_unauthorized: AtomicBool::new(false) }),
+        }
     }
 
     fn list(&self) -> MutexGuard<'_, List> {

@@ -5,6 +5,7 @@
 
 use crate::ca_bundle::CaBundle;
 use crate::generation::{AuthorityBundle, Generation};
+use crate::lifetimes::{BACKDATING, LEAF_LIFE, TEMPORARY_LIFE};
 use crate::signing_request::SigningRequest;
 use crate::{Credential, DataKeys, Error, Seal, data_keys, files, front_proxy, issuing, names, signers, signing};
 use jiff::Timestamp;
@@ -18,12 +19,8 @@ use std::time::Duration;
 
 /// How long an authority lives: longer than the hardware, as replacing one needs everybody.
 const AUTHORITY_LIFE: Duration = Duration::from_hours(24 * 365 * 10);
-/// How long an issued certificate lives. Renewal starts after two thirds of it.
-const LEAF_LIFE: Duration = Duration::from_hours(24 * 365);
 /// The shortest life of a certificate that a signing request may ask for; upstream's.
 const REQUESTED_LIFE_MIN: Duration = Duration::from_secs(600);
-/// How far back validity starts, for machines whose clock is behind.
-const BACKDATING: Duration = Duration::from_hours(24);
 /// The latest second since 1970 that a certificate's date can express with room to spare (year 9900).
 const SECOND_MAX: u64 = 250_000_000_000;
 
@@ -268,6 +265,15 @@ impl Authority {
         issue(&self.bundle().current.clients, client(user.to_owned(), Some(names::GROUP_ADMINISTRATORS)))
     }
 
+    /// As [`administrator`](Self::administrator), for one run of a command. The cluster keeps no record of it.
+    ///
+    /// # Errors
+    /// [`Error::Issue`] when it cannot be made.
+    pub fn temporary_administrator(&self, user: &str) -> Result<Credential, Error> {
+        let subject = client(user.to_owned(), Some(names::GROUP_ADMINISTRATORS));
+        issue_for(&self.bundle().current.clients, subject, TEMPORARY_LIFE)
+    }
+
     /// Certifies the key in `request` (PEM) for the agent of `node` as a caller of the API, and
     /// returns the certificate (PEM). Whatever else the request asks for is ignored.
     ///
@@ -402,8 +408,12 @@ fn joined<'a>(authorities: impl Iterator<Item = &'a Credential>) -> Result<CaBun
 }
 
 fn issue(authority: &Credential, subject: Subject) -> Result<Credential, Error> {
+    issue_for(authority, subject, LEAF_LIFE)
+}
+
+fn issue_for(authority: &Credential, subject: Subject, life: Duration) -> Result<Credential, Error> {
     let key = KeyPair::generate().map_err(Error::issue)?;
-    let certificate = sign(authority, &key, subject, base::clock::now(), LEAF_LIFE)?;
+    let certificate = sign(authority, &key, subject, base::clock::now(), life)?;
     Credential::new(certificate, key.serialize_pem())
 }
 

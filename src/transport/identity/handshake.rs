@@ -22,6 +22,17 @@ pub const NOT_TLS: &str = "the peer did not speak TLS";
 /// others, if the caller has shown no certificate.
 pub type Accepted<S> = Revocable<server::TlsStream<S>>;
 
+impl<S> Accepted<S> {
+    /// The certificate that the caller has shown.
+    ///
+    /// # Errors
+    /// [`Error::Certificate`] when it cannot be read.
+    pub fn client_certificate(&self) -> Result<Option<access_model::Certificate>, Error> {
+        let shown = self.stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        shown.map(crate::client_certificate::from_der).transpose()
+    }
+}
+
 /// Does the server's part of a handshake on `stream`, within [`HANDSHAKE_DEADLINE`], and says who
 /// called: anonymous when no certificate was shown and none was required.
 ///

@@ -5,6 +5,7 @@
 //! several groups. So these are put together here, by the encoder that `rcgen` uses too.
 
 use crate::ca_bundle::parse_chain;
+use crate::lifetimes::REQUESTED_BACKDATING;
 use crate::signing_request::SigningRequest;
 use crate::{Credential, Error};
 use jiff::Timestamp;
@@ -19,8 +20,6 @@ use yasna::models::ObjectIdentifier;
 use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTCTIME};
 use yasna::{DERWriter, DERWriterSeq, Tag};
 
-/// How far back validity starts, for machines whose clock is behind; upstream's.
-const BACKDATING: Duration = Duration::from_secs(300);
 /// From 2050 on dates are written with four digits of the year (RFC 5280, section 4.1.2.5).
 const GENERALIZED_TIME_SINCE: i64 = 2_524_608_000;
 
@@ -88,7 +87,7 @@ pub(crate) fn issue(
             write_algorithm(certificate.next());
             certificate.next().write_der(own.subject().as_raw());
             certificate.next().write_sequence(|validity| {
-                write_date(validity.next(), now - BACKDATING);
+                write_date(validity.next(), now - REQUESTED_BACKDATING);
                 write_date(validity.next(), end);
             });
             certificate.next().write_der(&request.subject);

@@ -7,14 +7,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream, and what ends it. That is looked at whenever there is nothing to read.
 pub struct Revocable<S> {
-    stream: S,
+    pub(crate) stream: S,
     /// `None` once it has ended.
     revocation: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl<S> Revocable<S> {
     /// The stream until `revocation` ends.
-    pub(crate) fn new(stream: S, revocation: impl Future<Output = ()> + Send + 'static) -> Self {
+    pub fn new(stream: S, revocation: impl Future<Output = ()> + Send + 'static) -> Self {
         Self { stream, revocation: Some(Box::pin(revocation)) }
     }
 }
@@ -29,7 +29,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
             }
             *revocation = None;
         }
-        Poll::Ready(Err(Error::other("the cluster's keys were replaced: reconnect")))
+        Poll::Ready(Err(Error::other("the certificate was revoked, or the cluster's keys were replaced")))
     }
 }
 

@@ -70,6 +70,8 @@ pub(crate) struct Context {
     pub unknown_pods: watch::Sender<UnknownPods>,
     /// The authorities that this agent trusts, if the cluster has replaced those with which the node has joined.
     pub authorities: watch::Sender<Authorities>,
+    /// The masters and nodes that may no longer call this agent.
+    pub revocations: watch::Sender<access_model::MemberRevocations>,
     /// Whether the last write of the list of masters failed.
     pub masters_unsaved: AtomicBool,
     /// The master that accepted the last heartbeat, if it accepts usage reports too.
@@ -162,6 +164,7 @@ impl Context {
             images: Images::new(data_folder.pulled_images(), data_folder.own_images(), data_folder.private_pulls()),
             unknown_pods: watch::Sender::new(data_folder.unknown_pods()),
             authorities: watch::Sender::new(data_folder.authorities()),
+            revocations: watch::Sender::new(data_folder.revocations()),
             data_folder,
             runtime_cache: RuntimeCache::new(),
             stats: Stats::default(),

@@ -26,6 +26,9 @@ pub fn request(file: &Path, args: &SiteArgs) -> Result<Request, Error> {
     Ok(Request { recovery, at, rehearsal, state_only, all_claims })
 }
 
+/// The warning of every restore of the cluster's state.
+pub const LOST_REVOCATIONS: &str = "Warning: credentials that were revoked after the backup work again. Check `barque access`, and repeat `barque revoke`.";
+
 /// What the restore will do.
 pub fn describe(Site { head, plan, .. }: &Site, request: &Request) -> String {
     let now = base::clock::now();
@@ -50,6 +53,7 @@ pub fn describe(Site { head, plan, .. }: &Site, request: &Request) -> String {
             counted(plan.nodes, "lost Node"),
             counted(plan.cron_jobs, "CronJob")
         ),
+        LOST_REVOCATIONS.to_owned(),
     ];
     lines.into_iter().chain(claims).map(|line| format!("    {line}\n")).collect()
 }

@@ -236,7 +236,7 @@ fn founder(dir: &Path, layout: &Layout) -> PathBuf {
 fn administrator(dir: &Path, layout: &Layout) -> Result<Client, Error> {
     match kubeconfig::administrator(&[layout::kubeconfig_path(dir)]) {
         Err(Error::Dates { .. }) => {
-            let (authority, credential) = master::administrator(&founder(dir, layout))?;
+            let (authority, credential) = master::temporary_administrator(&founder(dir, layout))?;
             let tls = tls::api_client(&authority.serving()?, Some(ReloadableCert::new(credential)?))?;
             Ok(Client::new(Endpoints::parse(&layout.api_addresses().join(","))?, tls))
         }

@@ -85,7 +85,7 @@ fn connect(target: &Target, kubeconfig: Option<&Path>) -> Result<Option<Client>,
     }
     let dir = |role| target.data_dir(role).filter(|_| target.configured.contains(&role));
     let (trust, credential) = if let Some(dir) = dir(Role::Master).filter(|dir| dir.join("master.json").exists()) {
-        let (authority, credential) = master::administrator(dir)?;
+        let (authority, credential) = master::temporary_administrator(dir)?;
         (authority.serving()?, Some(credential))
     } else if let Some(dir) = dir(Role::Node)
         && let Some(record) = node::join::known(dir)?

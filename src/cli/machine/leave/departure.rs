@@ -1,21 +1,24 @@
 //! The part of `leave` that involves the cluster: its checks, and the removal of the master and the Node.
 
 use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
+use access_model::api::Target;
 use client::{Address, Call, Client, Endpoints};
 use http::Method;
-use identity::{ReloadableCert, tls};
+use identity::{ReloadableCert, names, tls};
 use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::Error;
+use crate::access::revoke;
 use crate::admin::drain::{self, Workloads};
 use crate::admin::{quorum, removal, status};
 use crate::machine::member::{self, Member};
 use crate::machine::systemd;
 use crate::progress::Progress;
+use crate::{Error, kubeconfig, machine};
 
 /// Why the machine cannot leave in an orderly way.
 #[derive(Debug)]
@@ -42,6 +45,8 @@ pub struct Departure {
     client: Client,
     master: Option<Seat>,
     node: Option<OwnNode>,
+    /// The name of its node, unless another machine has taken that over.
+    node_name: Option<String>,
 }
 
 /// A member of the Raft group, as in a master's status.
@@ -97,11 +102,11 @@ impl Departure {
                 Err(error) => return Err(failed(error)),
             }
         }
-        let node = match member.node.as_ref().and_then(|node| node.record.as_ref()) {
+        let (node, node_name) = match member.node.as_ref().and_then(|node| node.record.as_ref()) {
             Some(record) => quorum::guard(&client, own_node(&client, &record.name)).await.map_err(failed)?,
-            None => None,
+            None => (None, None),
         };
-        Ok(Self { client, master, node })
+        Ok(Self { client, master, node, node_name })
     }
 
     /// The addresses of the masters.
@@ -123,6 +128,7 @@ impl Departure {
             steps.push(format!("delete node {name}"));
         }
         steps.extend(self.master.iter().map(|seat| format!("remove master {}", seat.name)));
+        steps.push("revoke this machine's certificates".into());
         steps
     }
 
@@ -158,6 +164,30 @@ impl Departure {
         Ok(Some(tolerance(count("voters"), count("tolerates"))))
     }
 
+    /// Revokes the node's certificates, and the administrator's in the machine's kubeconfig. The last request to the cluster.
+    /// Returns what the user should know.
+    pub async fn revoke(&self, progress: &mut Progress) -> Vec<String> {
+        progress.begin("revoke certificates");
+        let mut notes = Vec::new();
+        let installed = revoke::certificate_in(Path::new(machine::KUBECONFIG)).ok();
+        if let Some(own) = installed.filter(|own| own.groups.iter().any(|it| it == names::GROUP_ADMINISTRATORS))
+            && kubeconfig::member::installed_id().is_some()
+        {
+            notes.push(match revoke::on_departure(&self.client, Target::Certificate(own)).await {
+                Ok(_) => format!("Copies of this machine's {} no longer work.", machine::KUBECONFIG),
+                Err(error) => format!("Warning: copies of {} stay valid: {error}.", machine::KUBECONFIG),
+            });
+        }
+        if let Some(name) = &self.node_name
+            && let Err(error) = revoke::on_departure(&self.client, Target::User(names::node_user(name))).await
+        {
+            notes.push(format!(
+                "The node's certificate may still be valid ({error}). As an administrator, run:\n  barque revoke node/{name}"
+            ));
+        }
+        notes
+    }
+
     /// Deletes the Node. Returns what the user has to do if the cluster does not let the node do that itself.
     pub async fn delete_node(&self, progress: &mut Progress) -> Result<Option<String>, Error> {
         let Some(OwnNode { name, uid, .. }) = &self.node else { return Ok(None) };
@@ -191,21 +221,26 @@ fn connect(member: &Member, seen: &[String]) -> Result<Client, Error> {
     let of_master = member.master.iter().flat_map(|own| [&own.api].into_iter().chain(&own.joined_through));
     let of_node = member.node.iter().flat_map(|node| &node.masters);
     let addresses = member::distinct_addresses(seen.iter().chain(of_master).chain(of_node).cloned())?;
-    let tls = tls::api_client(&identity.trust, Some(ReloadableCert::new(identity.credential)?))?;
+    let credential = match member.master.as_ref().filter(|_| identity.node_file.is_none()) {
+        Some(own) => master::temporary_administrator(&own.dir)?.1,
+        None => identity.credential,
+    };
+    let tls = tls::api_client(&identity.trust, Some(ReloadableCert::new(credential)?))?;
     Ok(Client::new(Endpoints::in_order(addresses)?, tls))
 }
 
-/// The Node of this name, unless it is gone or another machine has taken it over.
-async fn own_node(client: &Client, name: &str) -> Result<Option<OwnNode>, Error> {
+/// The Node of this name, unless it is gone or another machine has taken it over; and the name, unless the latter.
+async fn own_node(client: &Client, name: &str) -> Result<(Option<OwnNode>, Option<String>), Error> {
     let node: Node = match client.json(Call::get(format!("/api/v1/nodes/{name}")).deadline(quorum::DEADLINE)).await {
-        Err(error) if error.is_not_found() => return Ok(None),
+        Err(error) if error.is_not_found() => return Ok((None, Some(name.to_owned()))),
         found => decode(found?, "the Node")?,
     };
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     if is_of_another_machine(&node, boot.trim(), |address| UdpSocket::bind((address, 0)).is_ok()) {
-        return Ok(None);
+        return Ok((None, None));
     }
-    Ok(Some(OwnNode { name: name.to_owned(), uid: node.metadata.uid, workloads: drain::survey(client, name).await? }))
+    let own = OwnNode { name: name.to_owned(), uid: node.metadata.uid, workloads: drain::survey(client, name).await? };
+    Ok((Some(own), Some(name.to_owned())))
 }
 
 /// Whether a Node reports both another boot and an address that this machine lacks, as a replacement or a clone's original does.

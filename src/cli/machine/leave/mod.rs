@@ -90,6 +90,7 @@ pub async fn run(args: LeaveArgs) -> Result<(), Error> {
     // Only now: a running agent would register the Node again, and its deletion frees the pods' volumes for other nodes.
     if let Some(departure) = &departure {
         remaining.extend(departure.delete_node(&mut progress).await?);
+        remaining.extend(Box::pin(departure.revoke(&mut progress)).await);
         journal.detached = true;
         journal.save()?;
     }
@@ -174,7 +175,8 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
             let master =
                 member.master.as_ref().and_then(|own| own.id).map(|id| format!("\n  barque master remove {id}"));
             let record = member.node.as_ref().and_then(|node| node.record.as_ref());
-            let node = record.map(|record| format!("\n  kubectl delete node {}", record.name));
+            let node =
+                record.map(|record| format!("\n  kubectl delete node {0}\n  barque revoke node/{0}", record.name));
             let commands: String = master.into_iter().chain(node).collect();
             let rebuild = if member.master.is_some() {
                 "\nIf the other masters are no majority, see docs/recovery.md#rebuild-from-one-master."

@@ -83,7 +83,7 @@ impl Setup {
     pub async fn start_master(&mut self, settings: &Settings) -> Result<Admin, Error> {
         self.progress.begin(&format!("Starting the master ({MASTER_CONFIG})"));
         let dir = &self.found.master.dir;
-        let (authority, credential) = master::administrator(dir)?;
+        let (authority, credential) = master::temporary_administrator(dir)?;
         config_files::create(MASTER_CONFIG, &settings.master(&master::cluster_id(dir).unwrap_or_default()))?;
         start(systemd::MASTER).await?;
         let (trust, address) = (authority.serving()?, api_address(&configuration::read(Path::new(MASTER_CONFIG))?)?);

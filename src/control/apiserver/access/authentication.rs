@@ -5,7 +5,9 @@
 //! response.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use access_model::Certificate;
 use base::LogLimit;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,11 +18,13 @@ use identity::{BootstrapToken, Caller, token};
 use jiff::{SignedDuration, Timestamp};
 use objects::records::removed_masters;
 use objects::{Key, Status, time};
+use registry::access::Proof;
 use state::{State, Stored};
 use store::Store;
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::first_use::FirstUses;
 use super::signing_keys::SigningKeys;
 use crate::errors;
 
@@ -117,12 +121,24 @@ pub struct Authenticator {
     pub signing_keys: SigningKeys,
     /// Limits log lines about tokens that were not accepted.
     refused_tokens: LogLimit,
+    first_uses: FirstUses,
 }
 
 impl Authenticator {
     /// Checks tokens against the objects in `store` and these keys.
     pub fn new(store: Store, signing_keys: SigningKeys) -> Self {
-        Self { store, signing_keys, refused_tokens: LogLimit::default() }
+        Self { store, signing_keys, refused_tokens: LogLimit::default(), first_uses: FirstUses::default() }
+    }
+
+    /// Checks the certificate of a request's connection.
+    ///
+    /// # Errors
+    /// 401 if it is revoked.
+    pub fn check_certificate(&self, from: SocketAddr, certificate: &Arc<Certificate>) -> Result<Proof, Status> {
+        let (state, proof) = (self.store.shared(), Proof::Certificate(Arc::clone(certificate)));
+        proof.check(&state).map_err(errors::unauthorized)?;
+        self.first_uses.observe(&self.store, &state, certificate, from.ip());
+        Ok(proof)
     }
 
     /// The caller of a request. `certified` is the subject of the connection's certificate, anonymous without one; it

@@ -37,7 +37,7 @@ pub async fn answer(context: &RequestContext, body: body::Incoming) -> Result<Re
         }
     }
     let _permit = if is_transfer { TRANSFERS.acquire().await.ok() } else { None };
-    let body = body::read(body, if is_transfer { FILE_BYTES_MAX } else { REQUEST_BYTES_MAX }).await?;
+    let body = context.read_body(body, if is_transfer { FILE_BYTES_MAX } else { REQUEST_BYTES_MAX }).await?;
     let query = base::Query::parse(context.uri.query().unwrap_or_default());
     let content = context.api.cluster.backup_store(StoreRequest { node, method, path, query, body }).await?;
     Ok(reply::of(200, if is_transfer { "application/octet-stream" } else { "application/json" }, content))

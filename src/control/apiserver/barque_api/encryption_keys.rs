@@ -13,7 +13,7 @@ use store::Error;
 
 use crate::context::RequestContext;
 use crate::errors;
-use crate::http::body::{self, Incoming};
+use crate::http::body::Incoming;
 use crate::http::reply::{self, Response};
 
 /// Largest body of a request to retire a key.
@@ -44,7 +44,7 @@ pub async fn list(context: &RequestContext) -> Result<Response, Status> {
 /// # Errors
 /// 400 for a body that names no key, 503 without a quorum.
 pub async fn retire(context: &RequestContext, body: Incoming) -> Result<Response, Status> {
-    let bytes = body::read(body, BYTES_MAX).await?;
+    let bytes = context.read_body(body, BYTES_MAX).await?;
     let Wanted { number } = serde_json::from_slice(&bytes)
         .map_err(|error| Status::bad_request(format!("the body must contain a data key number: {error}")))?;
     let key = sealing::record_key(number);

@@ -1,6 +1,7 @@
 //! Barque's own API: status, join, heartbeat, usage, encryption keys. And the other paths that are no resources:
 //! health, version, metrics, OpenID discovery.
 
+pub mod access;
 pub mod backup_store;
 mod backups;
 mod encryption_keys;
@@ -225,7 +226,7 @@ async fn change<T: DeserializeOwned>(
     body: body::Incoming,
     change: impl FnOnce(T) -> ClusterChange,
 ) -> Result<Response, Status> {
-    let bytes = body::read(body, CHANGE_BYTES_MAX).await?;
+    let bytes = context.read_body(body, CHANGE_BYTES_MAX).await?;
     let wanted = serde_json::from_slice(&bytes)
         .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))?;
     Ok(reply::value(200, &context.api.cluster.change(change(wanted)).await?))
@@ -241,11 +242,14 @@ struct Heartbeat {
     /// Absent if the agent cannot probe the routers of other nodes.
     #[serde(default)]
     probes: Option<RouterProbes>,
+    /// The version of the revocations that the agent enforces; older agents enforce none.
+    #[serde(default)]
+    revocations: Option<String>,
 }
 
 async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Response, Status> {
     let bytes = body::read(body, HEARTBEAT_BYTES_MAX).await?;
-    let Heartbeat { node, uid, authorities, probes } = serde_json::from_slice(&bytes)
+    let Heartbeat { node, uid, authorities, probes, revocations } = serde_json::from_slice(&bytes)
         .map_err(|error| Status::bad_request(format!("a heartbeat must contain node and uid: {error}")))?;
     if context.caller.node() != Some(node.as_str()) {
         let (user, path) = (&context.caller.user, "/barque/v1/heartbeat");
@@ -287,6 +291,12 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     }
     if let Some(newer) = authorities.and_then(|known| context.api.cluster.authorities(&known)) {
         answer["authorities"] = newer;
+    }
+    // From a linearizable read, so that a master that lags takes no revocation back.
+    if revocations.is_some_and(|known| known != context.api.revocations.members(&state).version)
+        && let Ok(newest) = context.api.store.fresh(deadline).await
+    {
+        answer[access_model::MemberRevocations::HEARTBEAT_FIELD] = json!(context.api.revocations.members(&newest));
     }
     Ok(reply::value(200, &answer))
 }

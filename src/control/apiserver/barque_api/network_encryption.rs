@@ -14,7 +14,7 @@ use state::{Change, Precondition, State};
 
 use crate::context::RequestContext;
 use crate::errors;
-use crate::http::body::{self, Incoming};
+use crate::http::body::Incoming;
 use crate::http::reply::{self, Response};
 
 /// Largest body of a request to turn the switch.
@@ -43,7 +43,7 @@ pub async fn show(context: &RequestContext) -> Result<Response, Status> {
 /// # Errors
 /// 400 for a malformed body, 409 before cluster level 2 or if the leader has just moved the switch, 503 without a quorum.
 pub async fn turn(context: &RequestContext, body: Incoming) -> Result<Response, Status> {
-    let bytes = body::read(body, BYTES_MAX).await?;
+    let bytes = context.read_body(body, BYTES_MAX).await?;
     let Wanted { enabled } = serde_json::from_slice(&bytes)
         .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))?;
     let (state, key) = (fresh(context).await?, record_key());

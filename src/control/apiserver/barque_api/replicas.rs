@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::context::RequestContext;
-use crate::http::body::{self, Incoming};
+use crate::http::body::Incoming;
 use crate::http::reply::{self, Response};
 
 /// The largest request: a record and a report take about 1 KiB.
@@ -28,7 +28,7 @@ pub async fn exchange(context: &RequestContext, body: Incoming) -> Result<Respon
             format!("forbidden: User {:?} cannot post path {EXCHANGE:?}", context.caller.user),
         )
     })?;
-    let (message, epoch) = (decode(body).await?, epoch(context));
+    let (message, epoch) = (decode(context, body).await?, epoch(context));
     let stored = volume_replicas::exchange(&context.api.store, epoch, node, &message, context.store_deadline()).await?;
     let mut answer = Answer { epoch, volume: None, secret: None };
     if let Some(stored) = stored {
@@ -49,15 +49,15 @@ pub async fn exchange(context: &RequestContext, body: Incoming) -> Result<Respon
 /// # Errors
 /// As [`volume_replicas::promote`].
 pub async fn promote(context: &RequestContext, body: Incoming) -> Result<Response, Status> {
-    let (promotion, deadline): (Promotion, _) = (decode(body).await?, context.store_deadline());
+    let (promotion, deadline): (Promotion, _) = (decode(context, body).await?, context.store_deadline());
     volume_replicas::promote(&context.api.store, epoch(context), context.origin(), &promotion, deadline).await?;
     let Promotion { volume, node, .. } = &promotion;
     tracing::warn!(volume, node, user = %context.caller.user, "promoted a replica that may lack writes");
     Ok(reply::value(200, &json!({"volume": volume, "node": node})))
 }
 
-async fn decode<T: DeserializeOwned>(body: Incoming) -> Result<T, Status> {
-    serde_json::from_slice(&body::read(body, BYTES_MAX).await?)
+async fn decode<T: DeserializeOwned>(context: &RequestContext, body: Incoming) -> Result<T, Status> {
+    serde_json::from_slice(&context.read_body(body, BYTES_MAX).await?)
         .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))
 }
 

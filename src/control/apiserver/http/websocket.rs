@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
-use base::Stopping;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::{SinkExt, StreamExt};
 use http::{HeaderMap, Method, Request};
 use http_body_util::BodyExt;
@@ -49,7 +49,7 @@ pub enum Framing {
 pub async fn upgrade_if_asked(
     method: &Method,
     headers: &HeaderMap,
-    stopping: &Stopping,
+    end: impl FnOnce() -> BoxFuture<'static, ()>,
     response: Response,
     upgrade: OnUpgrade,
     framing: Framing,
@@ -67,9 +67,12 @@ pub async fn upgrade_if_asked(
     if let Some(protocol) = protocol {
         socket = socket.protocols([protocol]);
     }
-    let (body, stopping) = (response.into_body(), stopping.clone());
+    let (body, end) = (response.into_body(), end());
     let answer = socket.max_message_size(MESSAGE_BYTES_MAX).on_upgrade(move |socket| async move {
-        stopping.unless(send(socket, body, framing, encoded)).await;
+        tokio::select! {
+            () = end => {}
+            () = send(socket, body, framing, encoded) => {}
+        }
     });
     Ok(Response::from_parts(answer.into_parts().0, reply::full(Bytes::new())))
 }

@@ -75,7 +75,7 @@ pub fn join(
     headers.insert(UPGRADE, HeaderValue::from_static(protocol));
     headers.extend(copied(&negotiation, response.headers()));
     let server = hyper::upgrade::on(&mut response);
-    let (stopping, counted) = (context.api.stopping.clone(), context.api.metrics.longrunning());
+    let (end, counted) = (context.stream_end(), context.api.metrics.longrunning());
     base::task::spawn("stream", async move {
         let _held = (permit, counted);
         let joined = async {
@@ -83,8 +83,11 @@ pub fn join(
             base::relay(TokioIo::new(client), TokioIo::new(server)).await;
             Ok::<(), hyper::Error>(())
         };
-        if let Some(Err(error)) = stopping.unless(joined).await {
-            debug!(%error, "failed to proxy upgraded connection");
+        tokio::select! {
+            () = end => {}
+            outcome = joined => if let Err(error) = outcome {
+                debug!(%error, "failed to proxy upgraded connection");
+            },
         }
     });
     Ok(answer)

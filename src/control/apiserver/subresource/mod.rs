@@ -134,8 +134,15 @@ pub async fn answer(
         (Subresource::Token, Verb::Create) => token::issue(context, target, bytes).await,
         (Subresource::Log, Verb::Get) => {
             let output = log::log(context, target, permit).await?;
-            let (method, headers, stopping) = (&context.method, &context.headers, &context.api.stopping);
-            websocket::upgrade_if_asked(method, headers, stopping, output, upgrade, Framing::Bytes).await
+            websocket::upgrade_if_asked(
+                &context.method,
+                &context.headers,
+                || context.stream_end(),
+                output,
+                upgrade,
+                Framing::Bytes,
+            )
+            .await
         }
         (Subresource::Exec, Verb::Get | Verb::Create) => exec::exec(context, target, "exec", permit, upgrade).await,
         (Subresource::Attach, Verb::Get | Verb::Create) => exec::exec(context, target, "attach", permit, upgrade).await,

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use access_model::{KnownCertificate, Revocation};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt;
@@ -15,6 +16,7 @@ use jiff::Timestamp;
 use objects::managed_fields::Manager;
 use objects::{Key, Resource, time};
 use rbac::{Attributes, Index, RbacKind, Target, User};
+use registry::access::{records, revocation_of};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};
 use state::{Event, State};
@@ -27,6 +29,8 @@ use crate::{Context, Error};
 const DECIDED_KEPT: Duration = Duration::from_secs(3600);
 const PENDING_KEPT: Duration = Duration::from_secs(24 * 3600);
 
+/// How long after a revocation its user cannot renew a certificate: a master that lags may have accepted the request.
+const RENEWAL_EMBARGO: Duration = Duration::from_secs(60);
 /// The requests handled at a time. Each needs two writes in a row, and many nodes may ask at once.
 const CONCURRENCY: usize = 32;
 
@@ -96,6 +100,7 @@ impl Certificates {
             }
             Step::Sign => {
                 let Some(outcome) = self.sign(&value, now) else { return Ok(Requeue::After(PENDING_KEPT)) };
+                let outcome = outcome.and_then(|pem| record(&state, &value, &pem, &mut draft).map(|()| pem));
                 draft.edit(stored, |value| match outcome {
                     Ok(certificate) => map_at(value, "status")["certificate"] = json!(STANDARD.encode(certificate)),
                     Err(why) => add(value, condition("Failed", "SignerValidationFailure", &why, now)),
@@ -118,6 +123,30 @@ impl Certificates {
         });
         Some(outcome)
     }
+}
+
+/// Records a new client certificate, unless its request may have been made with a credential that is now revoked.
+fn record(state: &State, request: &Value, pem: &str, draft: &mut Draft) -> Result<(), String> {
+    let is_client = matches!(signer_of(request), signers::API_CLIENT | signers::KUBELET_CLIENT);
+    // One without a user name authenticates nobody.
+    let certificate = identity::client_certificate::from_pem(pem).ok();
+    let Some(certificate) = certificate.filter(|_| is_client && state.level() >= state::level::ACCESS_RECORDS) else {
+        return Ok(());
+    };
+    let created = request["metadata"]["creationTimestamp"].as_str().and_then(|text| time::parse(text).ok());
+    let (created, requester) = (created.unwrap_or_default(), request["spec"]["username"].as_str().unwrap_or(""));
+    let user = certificate.user.as_str();
+    let is_renewal_of_revoked = requester == user
+        && records::of_user::<Revocation>(state, user).iter().any(|one| one.covers(created - RENEWAL_EMBARGO));
+    let is_older = |user: &str| revocation_of(state, user).is_some_and(|one| one.covers(created));
+    if is_renewal_of_revoked || is_older(user) || is_older(requester) {
+        return Err("credentials of its subject or requester were revoked; make a new request in a minute".to_owned());
+    }
+    draft.require(records::unchanged::<Revocation>(state, &Revocation::name_of(user, None)));
+    let known = KnownCertificate { certificate, first_used_from: None };
+    let (key, object) = records::object(&known).map_err(|error| error.to_string())?;
+    draft.record(key, object);
+    Ok(())
 }
 
 /// Decides the next step; `approval` returns the message of an automatic approval, if the request may have one.

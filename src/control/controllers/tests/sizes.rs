@@ -16,8 +16,9 @@ use super::*;
 use cluster::Cluster;
 
 /// Controllers that change no object, and create only small ones of their own.
-const READ_ONLY: [&str; 7] = [
+const READ_ONLY: [&str; 8] = [
     "indexer",
+    "access-record-cleaner",
     "system-namespaces-controller",
     "system-priority-classes-controller",
     "dns-service-controller",

@@ -1,8 +1,12 @@
 //! Check that the name of a joining node is free: two machines with one name would both run every pod that is bound to
 //! it.
 
+use access_model::Revocation;
+use identity::{JoinToken, names, token};
 use objects::{Key, Status};
+use registry::access::records;
 use serde_json::Value;
+use state::State;
 use store::Store;
 use tokio::time::Instant;
 
@@ -26,6 +30,22 @@ pub async fn check_free(store: &Store, name: &str) -> Result<(), Status> {
             ),
         )),
     }
+}
+
+/// Refuses a revoked node's return with a token that it may have had before.
+///
+/// # Errors
+/// 401.
+pub fn check_not_revoked(state: &State, name: &str, token: &JoinToken) -> Result<(), Status> {
+    let secret = state.get(&Key::new("secrets", token::NAMESPACE, &token::secret_name(token.id())));
+    let secret = secret.and_then(|stored| stored.to_value().ok()).unwrap_or_default();
+    let created = secret["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    let revocations = records::of_user::<Revocation>(state, &names::node_user(name));
+    if revocations.iter().any(|one| !one.is_departure && one.covers(created.unwrap_or_default())) {
+        let message = format!("node {name} was revoked after this token was created: use `barque token create`");
+        return Err(Status::new(401, "Unauthorized", message));
+    }
+    Ok(())
 }
 
 /// Address of a node, if it is alive: its agent reports the condition Ready as "True" or "False"; for a silent one the

@@ -145,6 +145,17 @@ impl DataFolder {
         read_authorities(&self.dir).unwrap_or_default()
     }
 
+    /// Saves the revocations of masters and nodes.
+    pub fn save_revocations(&self, revocations: &access_model::MemberRevocations) -> Result<(), Error> {
+        self.write_json(&self.dir.join("revocations.json"), revocations)
+    }
+
+    /// The saved revocations; empty without any.
+    pub fn revocations(&self) -> access_model::MemberRevocations {
+        let bytes = fs::read(self.dir.join("revocations.json")).ok();
+        bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
     /// Saves the pods that the cluster does not know.
     pub fn save_unknown_pods(&self, pods: &UnknownPods) -> Result<(), Error> {
         self.write_json(&self.dir.join("unknown-pods.json"), pods)

@@ -1,7 +1,7 @@
 //! Heartbeats to the masters: once a second, or as often as the masters of a large cluster ask. Each response lists the
 //! masters of the cluster, which the agent saves, and the silent nodes whose routers it is to probe.
 
-use super::authorities;
+use super::{authorities, revocations};
 use crate::context::{Context, UsageRecipient};
 use crate::limits::{HEARTBEAT_DEADLINE, HEARTBEAT_LATENESS_MAX, HEARTBEAT_SLOWDOWN_MAX};
 use crate::runtime_class::set_enforcement;
@@ -54,6 +54,7 @@ pub(crate) async fn send_heartbeats(
         let mut body = json!({"node": context.options.node, "uid": node_uid});
         if context.options.trust.is_some() {
             body["authorities"] = json!(context.authorities.borrow().version);
+            body[access_model::MemberRevocations::HEARTBEAT_FIELD] = json!(context.revocations.borrow().version);
         }
         let deadline = HEARTBEAT_DEADLINE + known / 2;
         let Some(outcome) = stopping.unless(Box::pin(exchange(&context, body, deadline, &slowdown))).await else {
@@ -116,6 +117,7 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
         match send_to(context, &master, body, deadline, slowdown.clone()).await {
             Ok(response) if response.status.is_success() => {
                 endpoints.succeeded(&master);
+                endpoints.set_unauthorized(false);
                 let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
                 context.network.set_encryption(&answer);
                 context.network.set_ranges(ClusterRanges::read(&answer));
@@ -128,6 +130,7 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 }
                 update_masters(context, &masters_of(&answer)).await;
                 authorities::follow(context, &answer).await;
+                revocations::follow(context, &answer).await;
                 let recipient = usage_recipient_of(master, &answer);
                 context.usage_recipient.send_if_modified(|known| {
                     let changed = *known != recipient;
@@ -142,7 +145,10 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
             }
             Ok(response) => {
                 // Not a failure of the master: another one would reject the heartbeat too.
-                tracing::warn!(%master, status = %response.status, "heartbeat rejected");
+                if !endpoints.is_unauthorized() {
+                    tracing::warn!(%master, error = %response.refusal(), "heartbeat rejected");
+                }
+                endpoints.set_unauthorized(response.status == StatusCode::UNAUTHORIZED);
                 return Outcome::Rejected;
             }
             Err(reason) => endpoints.failed(&master, &reason),

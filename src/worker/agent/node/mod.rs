@@ -7,6 +7,7 @@ mod epoch;
 mod heartbeat;
 mod lease;
 mod registration;
+mod revocations;
 mod status;
 mod usage_report;
 
@@ -15,5 +16,6 @@ pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;
 pub(crate) use registration::keep_registered;
+pub(crate) use revocations::until_revoked;
 pub(crate) use status::{NodeFacts, VERSION};
 pub(crate) use usage_report::report_usage;

@@ -18,6 +18,7 @@ mod volumes;
 
 use crate::context::Context;
 use crate::limits::{CONNECTIONS_MAX, POD_CONNECTIONS_MAX, SESSIONS_MAX};
+use crate::node::until_revoked;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -39,7 +40,7 @@ use tokio::sync::Semaphore;
 pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc<ServerTls>, stopping: Stopping) {
     let scrapers = Scrapers::new(context.client.clone(), &context.options.node);
     let state = ServerState {
-        context,
+        context: Arc::clone(&context),
         sessions: Arc::new(Semaphore::new(SESSIONS_MAX)),
         pod_connections: Arc::new(Semaphore::new(POD_CONNECTIONS_MAX)),
         stopping: stopping.clone(),
@@ -65,7 +66,7 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
             });
             continue;
         };
-        let (tls, handshake_errors) = (tls.clone(), Arc::clone(&handshake_errors));
+        let (tls, handshake_errors, context) = (tls.clone(), Arc::clone(&handshake_errors), Arc::clone(&context));
         let (for_masters, for_nodes, scrapers) = (for_masters.clone(), for_nodes.clone(), scrapers.clone());
         tasks.spawn("connection", async move {
             let _permit = permit;
@@ -87,6 +88,13 @@ pub(crate) async fn serve(context: Arc<Context>, listener: TcpListener, tls: Arc
                 None if caller.is_anonymous() => return Box::pin(scrapers.serve(stream, from, for_masters)).await,
                 None => return,
             };
+            let Some(revoked) = stream.client_certificate().ok().and_then(|shown| until_revoked(&context, shown))
+            else {
+                let user = caller.user;
+                return handshake_errors
+                    .line(|left_out| tracing::warn!(%from, user, left_out, "rejected revoked client"));
+            };
+            let stream = identity::Revocable::new(stream, revoked);
             let service = TowerToHyperService::new(router);
             let builder = auto::Builder::new(TokioExecutor::new());
             if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {

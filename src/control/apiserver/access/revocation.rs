@@ -1,0 +1,115 @@
+//! Ends the open streams of revoked credentials, and keeps the list of revocations for agents.
+//!
+//! Streams end one by one, because a proxy may use one connection for many users. Each waits on one of a fixed number of
+//! channels, chosen by its user, so that a revocation wakes few streams of others.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use access_model::{MemberRevocations, Record, Revocation, digest};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame};
+use objects::Resource;
+use objects::records::removed_masters;
+use registry::access::{Proof, member_revocations, records};
+use state::{Revision, State};
+use store::Store;
+use tokio::sync::watch;
+
+use crate::http::reply::{self, Response};
+
+const CHANNELS: usize = 256;
+
+/// The revocations in this master's state.
+pub struct Revocations {
+    store: Store,
+    channels: Vec<watch::Sender<()>>,
+    /// The list for agents, and the revision up to which it is known to hold.
+    members: Mutex<Option<(Revision, Arc<MemberRevocations>)>>,
+}
+
+impl Revocations {
+    pub fn new(store: Store) -> Self {
+        Self { store, channels: (0..CHANNELS).map(|_| watch::Sender::new(())).collect(), members: Mutex::default() }
+    }
+
+    fn channel(&self, user_digest: &str) -> &watch::Sender<()> {
+        let number = user_digest.get(..4).and_then(|digits| usize::from_str_radix(digits, 16).ok());
+        &self.channels[number.unwrap_or(0) % CHANNELS]
+    }
+
+    /// Wakes streams whenever their credentials may have been revoked. Never returns.
+    pub async fn run(&self) {
+        let resources = [Revocation::RESOURCE.into(), removed_masters::resource()];
+        join_all(resources.map(|resource| self.follow(resource))).await;
+    }
+
+    async fn follow(&self, resource: Resource) {
+        let wake_all = || self.channels.iter().for_each(|channel| channel.send_replace(()));
+        loop {
+            let mut watch = self.store.watch(resource.clone(), self.store.shared().revision());
+            wake_all();
+            while let Ok(events) = watch.next().await {
+                for event in events {
+                    match event.current.meta().label(records::USER_LABEL) {
+                        Some(user) => self.channel(user).send_replace(()),
+                        None => wake_all(),
+                    }
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Ends when a credential is revoked; never without one.
+    pub fn revoked(&self, proof: Option<&Proof>) -> BoxFuture<'static, ()> {
+        let Some(proof) = proof.cloned() else { return std::future::pending().boxed() };
+        let (store, mut changes) = (self.store.clone(), self.channel(&digest(proof.user())).subscribe());
+        Box::pin(async move { while proof.check(&store.shared()).is_ok() && changes.changed().await.is_ok() {} })
+    }
+
+    /// Makes a response that is a stream break off when the credential is revoked.
+    pub fn guard(&self, proof: Option<&Proof>, response: Response) -> Response {
+        if proof.is_none() || response.body().size_hint().exact().is_some() {
+            return response;
+        }
+        response.map(|body| Guarded(Some((body, self.revoked(proof)))).boxed_unsync())
+    }
+
+    /// The list for agents, as of `state` or later.
+    pub fn members(&self, state: &State) -> Arc<MemberRevocations> {
+        let mut cached = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_unchanged = |since: Revision| {
+            since >= state.revision()
+                || [Revocation::RESOURCE.into(), removed_masters::resource()].iter().all(|resource| {
+                    state.events_after(resource, since).is_some_and(|mut events| events.next().is_none())
+                })
+        };
+        let current = match cached.take().filter(|(since, _)| is_unchanged(*since)) {
+            Some((since, list)) => (since.max(state.revision()), list),
+            None => (state.revision(), Arc::new(member_revocations(state))),
+        };
+        Arc::clone(&cached.insert(current).1)
+    }
+}
+
+/// A body, and the revocation that ends it.
+struct Guarded(Option<(reply::Body, BoxFuture<'static, ()>)>);
+
+impl Body for Guarded {
+    type Data = Bytes;
+    type Error = std::io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<std::io::Result<Frame<Bytes>>>> {
+        let Some((body, revoked)) = &mut self.0 else { return Poll::Ready(None) };
+        if revoked.as_mut().poll(context).is_pending() {
+            return Pin::new(body).poll_frame(context);
+        }
+        self.0 = None;
+        Poll::Ready(Some(Err(std::io::Error::other("the credential was revoked"))))
+    }
+}

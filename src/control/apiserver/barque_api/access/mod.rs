@@ -1,0 +1,26 @@
+//! The endpoints that manage credentials. Each handler authorizes its request.
+
+mod inventory;
+mod request;
+mod revoke;
+
+use http::Method;
+use objects::Status;
+use serde_json::json;
+
+use crate::context::RequestContext;
+use crate::errors;
+use crate::http::body::Incoming;
+use crate::http::reply::{self, Response};
+use crate::route::AccessApi;
+use request::decode;
+
+/// Answers a request of an authenticated caller.
+pub async fn answer(context: &RequestContext, which: AccessApi, body: Incoming) -> Result<Response, Status> {
+    let value = match (which, &context.method) {
+        (AccessApi::Inventory, &Method::GET) => json!(inventory::list(context).await?),
+        (AccessApi::Revocations, &Method::POST) => json!(revoke::revoke(context, decode(context, body).await?).await?),
+        _ => return Err(errors::method_not_allowed()),
+    };
+    Ok(reply::value(200, &value))
+}

@@ -1,0 +1,7 @@
+//! Credentials and their revocations in the state.
+
+pub mod inventory;
+pub mod records;
+mod validity;
+
+pub use validity::{Proof, member_revocations, revocation_of};

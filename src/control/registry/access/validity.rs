@@ -1,0 +1,84 @@
+//! Whether a credential that was verified still gives access. The cost does not depend on the number of revocations.
+
+use std::sync::Arc;
+
+use access_model::{Certificate, KnownCertificate, MemberRevocations, Revocation};
+use identity::names;
+use jiff::Timestamp;
+use objects::Key;
+use objects::records::removed_masters;
+use state::State;
+
+use super::records;
+
+/// The revocable credential with which a caller has authenticated.
+#[derive(Debug, Clone)]
+pub enum Proof {
+    /// A client certificate.
+    Certificate(Arc<Certificate>),
+}
+
+impl Proof {
+    /// Whom it authenticates.
+    pub fn user(&self) -> &str {
+        match self {
+            Self::Certificate(certificate) => &certificate.user,
+        }
+    }
+
+    /// Whether it ends with the credential of this ID.
+    pub fn depends_on(&self, id: &str) -> bool {
+        match self {
+            Self::Certificate(certificate) => certificate.serial == id,
+        }
+    }
+
+    /// Checks that it has not been revoked.
+    ///
+    /// # Errors
+    /// The cause and the remedy, for its holder.
+    pub fn check(&self, state: &State) -> Result<(), String> {
+        match self {
+            Self::Certificate(certificate) => check_certificate(state, certificate),
+        }
+    }
+}
+
+pub(super) fn check_certificate(state: &State, certificate: &Certificate) -> Result<(), String> {
+    let Certificate { serial, user, issued, .. } = certificate;
+    if names::master_of_user(user).is_some_and(|id| state.get(&removed_masters::record_key(id)).is_some()) {
+        return Err("this master was removed from the cluster".to_owned());
+    }
+    let revoked = records::get::<Revocation>(state, &Revocation::name_of(user, Some(serial)))
+        .or_else(|| covering(state, user, *issued, || Some(records::key::<KnownCertificate>(serial))));
+    let Some(revocation) = revoked else { return Ok(()) };
+    let remedy = match names::node_of_user(user) {
+        Some(_) => "the node must join again with a new token",
+        None => "ask an administrator for a new kubeconfig, or run `barque kubeconfig --install` as root on a master",
+    };
+    Err(format!("the certificate of {user} was revoked at {:.0}; {remedy}", revocation.at))
+}
+
+/// The user's revocation, if it covers a credential. One that was recorded before it is covered whatever the clocks said.
+fn covering(
+    state: &State,
+    user: &str,
+    issued: Timestamp,
+    record: impl FnOnce() -> Option<Key>,
+) -> Option<Arc<Revocation>> {
+    let stored = state.get(&records::key::<Revocation>(&Revocation::name_of(user, None)))?;
+    let is_older = || record().and_then(|key| state.get(&key)).is_some_and(|own| own.revision < stored.revision);
+    records::read::<Revocation>(stored).filter(|revocation| revocation.covers(issued) || is_older())
+}
+
+/// The last revocation of all credentials of a user.
+pub fn revocation_of(state: &State, user: &str) -> Option<Arc<Revocation>> {
+    records::get(state, &Revocation::name_of(user, None))
+}
+
+/// The list for agents.
+pub fn member_revocations(state: &State) -> MemberRevocations {
+    let removed = state.list(&removed_masters::resource()).filter_map(|record| removed_masters::id_of(&record.key));
+    let nodes = records::list(state, Revocation::NODE_PREFIX).into_iter().map(Arc::unwrap_or_clone);
+    MemberRevocations::new(removed.map(names::master_user).collect(), nodes)
+}

@@ -1,0 +1,110 @@
+//! The paths and messages by which administrators see and revoke access.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::certificate::Certificate;
+use crate::revocation::Revocation;
+
+/// GET returns an [`Inventory`].
+pub const ACCESS: &str = "/barque/v1/access";
+/// POST takes a [`Revoke`], and returns [`Revoked`].
+pub const REVOCATIONS: &str = "/barque/v1/revocations";
+
+/// What is to be revoked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Target {
+    /// All credentials of this user name so far.
+    User(String),
+    /// A certificate, which the cluster need not know.
+    Certificate(Certificate),
+    /// The credential whose ID in the [`Inventory`] begins with this.
+    Id(String),
+}
+
+/// A request to revoke.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Revoke {
+    /// What.
+    pub target: Target,
+    /// Also if that covers the caller's own credential.
+    #[serde(default)]
+    pub force: bool,
+    /// As [`Revocation::is_departure`].
+    #[serde(default)]
+    pub is_departure: bool,
+}
+
+/// The result of a [`Revoke`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Revoked {
+    /// Whose credentials.
+    pub user: String,
+    /// Those of them that were known and valid.
+    pub credentials: Vec<Credential>,
+}
+
+/// The kind of a credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Kind {
+    /// A client certificate.
+    Certificate,
+    /// A token with which machines join.
+    JoinToken,
+    /// A bootstrap token of Kubernetes.
+    BootstrapToken,
+}
+
+/// A valid credential, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Credential {
+    /// Whom it authenticates.
+    pub user: String,
+    /// What it is.
+    pub kind: Kind,
+    /// When it ends.
+    pub expires: Option<Timestamp>,
+    /// A serial number, or the public part of a token.
+    pub id: String,
+    /// The user's groups.
+    pub groups: Vec<String>,
+    /// The address from which it was first used, if that is known.
+    pub from: Option<IpAddr>,
+}
+
+/// The roles of users and groups, each as `ROLE` or `ROLE in NAMESPACE`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Roles {
+    /// By user name.
+    pub users: BTreeMap<String, Vec<String>>,
+    /// By group.
+    pub groups: BTreeMap<String, Vec<String>>,
+}
+
+impl Roles {
+    /// Those of a user in these groups.
+    pub fn of(&self, user: &str, groups: &[String]) -> Vec<String> {
+        let bound = self.users.get(user).into_iter().chain(groups.iter().filter_map(|group| self.groups.get(group)));
+        bound.flatten().cloned().collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+/// Who has access.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Inventory {
+    /// The known credentials that are valid.
+    pub credentials: Vec<Credential>,
+    /// What bindings grant.
+    pub roles: Roles,
+    /// The revocations in force.
+    pub revocations: Vec<Revocation>,
+    /// Since when certificates are recorded.
+    pub recorded_since: Option<Timestamp>,
+}
