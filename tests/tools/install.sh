@@ -56,9 +56,11 @@ install() { # PACKAGE...
   as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-need_package() { # PACKAGE
-  dpkg-query -W -f='${Status}' "$1" 2>/dev/null | grep -q 'ok installed' || install "$1"
+has_package() { # PACKAGE
+  dpkg-query -W -f='${Status}' "$1" 2>/dev/null | grep -q 'ok installed'
 }
+
+need_package() { has_package "$1" || install "$1"; }
 
 # bindgen reads RocksDB's header through libclang, which needs its own headers (stddef.h and the like) beside it.
 # libclang-cpp, which other packages bring, is another library.
@@ -301,6 +303,18 @@ fetch_program() { # PACKAGE VERSION PROGRAM
 
 fetch_traefik() { fetch_program traefik "$TRAEFIK_VERSION" traefik; }
 
+download_glewlwyd() { download glewlwyd && dpkg-deb --raw-extract glewlwyd_*.deb . && rm glewlwyd_*.deb; }
+
+# An OpenID provider. Only its libraries and its web app are installed: the package itself would start a service.
+fetch_glewlwyd() {
+  local package missing=()
+  fetch_packages glewlwyd download_glewlwyd || return 1
+  for package in $(grep '^Depends:' "$CLIENTS/glewlwyd/DEBIAN/control" | grep -oE ' z?lib[^ ,]+') glewlwyd-common; do
+    has_package "$package" || missing+=("$package")
+  done
+  [ "${#missing[@]}" -eq 0 ] || install "${missing[@]}"
+}
+
 # An S3 server, and an independent reader of backups.
 fetch_backup_tools() {
   need_package curl
@@ -356,6 +370,7 @@ test_tools() {
   image_tools
   fetch_packages postgres download_postgres || lacking "the image with PostgreSQL cannot be made without its packages"
   fetch_traefik || lacking "Traefik could not be fetched; tests with it will say so"
+  ( fetch_glewlwyd ) || lacking "Glewlwyd could not be fetched; tests with it will say so"
   fetch_backup_tools || lacking "SeaweedFS and restic could not be fetched; tests with them will say so"
   # The tests use the kubectl on the PATH besides, where there is one.
   ( fetch_clients ) || lacking "kubectl 1.32 and 1.37 and Helm could not be fetched; tests with them will say so"
