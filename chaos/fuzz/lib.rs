@@ -6,6 +6,7 @@
 mod bodies;
 mod discovery;
 mod headers;
+mod id_tokens;
 mod patches;
 mod reviews;
 mod texts;
@@ -53,6 +54,11 @@ pub const TARGETS: &[Target] = &[
     Target { name: "admission-review", samples: reviews::ADMISSION, run: reviews::admission },
     Target { name: "conversion-review", samples: reviews::CONVERSION, run: reviews::conversion },
     Target { name: "discovery", samples: discovery::DISCOVERY, run: discovery::discovery },
+    Target { name: "oidc-token", samples: id_tokens::TOKEN, run: id_tokens::token },
+    Target { name: "oidc-claims", samples: id_tokens::CLAIMS, run: id_tokens::claims },
+    Target { name: "oidc-key-set", samples: id_tokens::KEY_SET, run: id_tokens::key_set },
+    Target { name: "oidc-discovery", samples: id_tokens::DISCOVERY, run: id_tokens::discovery },
+    Target { name: "oidc-configuration", samples: id_tokens::CONFIGURATION, run: id_tokens::configuration },
 ];
 
 /// The target of that name.

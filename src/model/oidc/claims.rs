@@ -1,0 +1,95 @@
+//! Typed access to claims, with the conversions of kube-apiserver's JSON decoder.
+
+use serde_json::{Number, Value};
+
+use crate::refusal::Refusal;
+
+/// The payload of a token: a JSON object.
+#[derive(Clone)]
+pub(crate) struct Claims(Value);
+
+impl Claims {
+    pub fn new(mut payload: Value) -> Self {
+        convert_numbers(&mut payload);
+        Self(payload)
+    }
+
+    pub fn json(&self) -> &Value {
+        &self.0
+    }
+
+    pub fn string(&self, name: &str) -> Result<Option<&str>, Refusal> {
+        self.0.get(name).map(|value| as_string(value).ok_or_else(|| invalid(name, "a string"))).transpose()
+    }
+
+    /// The claim that the rule at the path `rule` requires.
+    pub fn required_string(&self, name: &str, rule: &str) -> Result<&str, Refusal> {
+        self.string(name)?.ok_or_else(|| missing(name, rule))
+    }
+
+    /// A string or a list of strings; empty if the claim is absent.
+    pub fn strings(&self, name: &str) -> Result<Vec<String>, Refusal> {
+        let items = match &self.0[name] {
+            Value::Null => &[],
+            Value::Array(items) => items.as_slice(),
+            single => std::slice::from_ref(single),
+        };
+        let strings: Option<_> = items.iter().map(|item| as_string(item).map(str::to_owned)).collect();
+        strings.ok_or_else(|| invalid(name, "a string or a list of strings"))
+    }
+
+    /// Whole seconds since the epoch, from a number or a string with a number.
+    pub fn time(&self, name: &str) -> Result<Option<i64>, Refusal> {
+        let seconds = match self.0.get(name) {
+            None => return Ok(None),
+            // kube-apiserver accepts null for this time only.
+            Some(Value::Null) if name == "nbf" => return Ok(None),
+            Some(Value::String(text)) => text.parse::<Number>().ok().and_then(|number| number.as_f64()),
+            Some(other) => other.as_f64(),
+        };
+        let seconds = seconds.filter(|seconds| seconds.abs() < 9e18);
+        seconds.map(|seconds| Some(seconds as i64)).ok_or_else(|| invalid(name, "a time in seconds since 1970"))
+    }
+
+    /// Checks the types of the standard claims that need not be used otherwise.
+    pub fn check_standard_types(&self) -> Result<(), Refusal> {
+        self.string("sub")?;
+        self.string("at_hash")?;
+        let has_source = |name: &Value| name.as_str().is_some_and(|name| self.0["_claim_sources"][name].is_object());
+        match &self.0["_claim_names"] {
+            Value::Null => Ok(()),
+            Value::Object(names) if names.values().all(has_source) => Ok(()),
+            _ => Err(invalid("_claim_names", "an object whose values are keys of \"_claim_sources\"")),
+        }
+    }
+
+    /// Whether the token has an endpoint from which to fetch the claim, instead of its value.
+    pub fn is_distributed(&self, name: &str) -> bool {
+        let source = self.0["_claim_names"][name].as_str();
+        let endpoint = source.and_then(|source| self.0["_claim_sources"][source]["endpoint"].as_str());
+        self.0.get(name).is_none() && endpoint.is_some_and(|endpoint| !endpoint.is_empty())
+    }
+}
+
+pub(crate) fn invalid(claim: &str, expected: &'static str) -> Refusal {
+    Refusal::InvalidClaim { claim: claim.to_owned(), expected }
+}
+
+pub(crate) fn missing(claim: &str, rule: &str) -> Refusal {
+    Refusal::MissingClaim { claim: claim.to_owned(), rule: rule.to_owned() }
+}
+
+/// Go decodes null as the empty string.
+fn as_string(value: &Value) -> Option<&str> {
+    if value.is_null() { Some("") } else { value.as_str() }
+}
+
+/// In kube-apiserver's expressions every number of a claim is a double.
+fn convert_numbers(value: &mut Value) {
+    match value {
+        Value::Number(number) => *value = number.as_f64().into(),
+        Value::Array(items) => items.iter_mut().for_each(convert_numbers),
+        Value::Object(fields) => fields.values_mut().for_each(convert_numbers),
+        _ => {}
+    }
+}

@@ -1,0 +1,32 @@
+//! Verification of OIDC ID tokens, as kube-apiserver does it with an AuthenticationConfiguration.
+//!
+//! [`Token::decode`] reads a token, [`Configuration::issuer`] finds its issuer, and [`Issuer::verify`] returns an
+//! [`Identity`] or a [`Refusal`]. The caller fetches the [`Discovery`] document and the [`KeySet`], and passes the time.
+//!
+//! `differential_tests.rs` replays the verdicts of a real kube-apiserver, and lists the differences.
+//!
+//! # Why not a library
+//!
+//! `jsonwebtoken` 12 has no backend for ring: it would add aws-lc or RustCrypto as a second cryptography library. With
+//! a custom backend, and with Kubernetes' rules for claims, it would only split the token.
+
+mod claims;
+mod configuration;
+mod discovery;
+mod document;
+mod expression;
+mod issuer;
+mod keys;
+mod mappings;
+mod refusal;
+mod rules;
+mod selections;
+mod token;
+
+pub use configuration::Configuration;
+pub use discovery::Discovery;
+pub use document::InvalidConfiguration;
+pub use issuer::{Identity, Issuer};
+pub use keys::KeySet;
+pub use refusal::Refusal;
+pub use token::Token;
