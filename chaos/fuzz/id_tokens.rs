@@ -27,7 +27,8 @@ pub const KEY_SET: &[&[u8]] = &[br#"{"keys":[{"kty":"EC","crv":"P-256","kid":"a"
 pub const DISCOVERY: &[&[u8]] = &[br#"{"issuer":"https://a.test","jwks_uri":"https://a.test/keys",
 "token_endpoint":"https://a.test/token?a=b","scopes_supported":["openid"]}"#];
 
-pub const CONFIGURATION: &[&[u8]] = &[br#"{"apiVersion":"apiserver.config.k8s.io/v1","kind":"AuthenticationConfiguration",
+pub const CONFIGURATION: &[&[u8]] =
+    &[br#"{"apiVersion":"apiserver.config.k8s.io/v1","kind":"AuthenticationConfiguration",
 "jwt":[{"issuer":{"url":"https://a.test","audiences":["a"]},
 "claimMappings":{"username":{"claim":"sub","prefix":""},"groups":{"expression":"claims.a__dot__b"},
 "extra":[{"key":"a.test/b","valueExpression":"claims.?b.orValue(r'c')"}]},

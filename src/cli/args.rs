@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use configuration::RuntimeChoice;
 
-use crate::access::args::{AccessArgs, RevokeArgs};
+use crate::access::args::{AccessArgs, AuthCommand, RevokeArgs};
 use crate::admin::backup_store::args::{RestoreArgs, SelectionArgs, SiteArgs, StoreCommand};
 use crate::daemons::hollow_args::HollowArgs;
 use crate::flags;
@@ -102,6 +102,11 @@ pub enum Command {
     Access(AccessArgs),
     /// Revoke the credentials of a user or a node, or a single one, and end their open streams
     Revoke(RevokeArgs),
+    /// Configure single sign-on with OIDC, and check tokens
+    Auth {
+        #[command(subcommand)]
+        command: AuthCommand,
+    },
     /// Show the release, commit, Kubernetes API version and data format
     Version(VersionArgs),
     /// Print a shell completion script

@@ -126,6 +126,7 @@ async fn run(command: Command) -> Result<(), Error> {
         },
         Command::Access(args) => Box::pin(access::list::run(args)).await,
         Command::Revoke(args) => Box::pin(access::revoke::run(args)).await,
+        Command::Auth { command } => Box::pin(access::auth::run(command)).await,
         Command::Version(args) => version::run(&args),
         Command::Completion(args) => manual::completion(&args),
         Command::Man(args) => manual::man(&args),

@@ -139,6 +139,7 @@ impl World {
             user: "admin".into(),
             trust: serving,
             credential: Some(authority.administrator("admin").expect("a part of the world")),
+            token: None,
         };
         config.save(&dir.path().join("config")).expect("a part of the world");
         Self { kubectl, dir, _ending: ending.trigger_on_drop() }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use access_model::api::Target;
-use clap::Args;
+use clap::{Args, Subcommand};
 use identity::names;
 
 use crate::flags::AdministratorOptions;
@@ -32,6 +32,70 @@ pub struct RevokeArgs {
     pub force: bool,
     #[command(flatten)]
     pub options: AdministratorOptions,
+}
+
+/// `barque auth`.
+#[derive(Debug, Subcommand)]
+pub enum AuthCommand {
+    /// Accept the users of an OIDC provider. Their names and groups get the prefix "oidc:"
+    Oidc(OidcArgs),
+    /// Replace all issuers by those in an AuthenticationConfiguration
+    Apply {
+        /// The file, in YAML or JSON; - is standard input
+        #[arg(short, long, value_name = "FILE")]
+        filename: PathBuf,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Print the AuthenticationConfiguration, and check that a master can fetch each issuer's keys
+    Show(AdministratorOptions),
+    /// Read a token from standard input, and show its identity or the rule that refuses it; exits with 1 if it is refused
+    Check(AdministratorOptions),
+    /// Turn OIDC off. Certificates and tokens of service accounts keep working
+    Disable(ChangeArgs),
+}
+
+/// `barque auth oidc`.
+#[derive(Debug, Args)]
+pub struct OidcArgs {
+    /// The provider's issuer URL, exactly as in its discovery document
+    #[arg(long, value_name = "URL")]
+    pub issuer: String,
+    /// The client that is registered at the provider; the audience of its ID tokens
+    #[arg(long, value_name = "ID")]
+    pub client_id: String,
+    /// The claim with the user name. Choose one that users cannot change
+    #[arg(long, value_name = "CLAIM", default_value = "sub")]
+    pub username_claim: String,
+    /// The claim with the user's groups
+    #[arg(long, value_name = "CLAIM")]
+    pub groups_claim: Option<String>,
+    /// Refuse tokens without this claim and value; may be repeated
+    #[arg(long, value_name = "CLAIM=VALUE", value_parser = required_claim)]
+    pub required_claim: Vec<(String, String)>,
+    /// The CA certificates of the provider, in PEM [default: those of each master's operating system]
+    #[arg(long, value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// The flags of a change of the settings for OIDC.
+#[derive(Debug, Args)]
+pub struct ChangeArgs {
+    /// Only check the settings and the provider
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Also if that may lock you out, or drops validation rules
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub options: AdministratorOptions,
+}
+
+fn required_claim(text: &str) -> Result<(String, String), String> {
+    let (claim, value) = text.split_once('=').ok_or("use CLAIM=VALUE, such as hd=example.com")?;
+    Ok((claim.to_owned(), value.to_owned()))
 }
 
 fn target(text: &str) -> Result<Target, String> {

@@ -29,6 +29,13 @@ fn text(inventory: &Inventory, all: bool, now: Timestamp) -> String {
         credentials.iter().partition(|one| all || one.groups.iter().all(|group| group != GROUP_NODES));
     let rows = shown.into_iter().map(|credential| row(inventory, credential)).collect();
     let mut parts = vec![aligned(["user", "by", "id", "from", "until (UTC)", "roles"], rows)];
+    if !inventory.issuers.is_empty() {
+        let bound = inventory.roles.groups.iter().filter(|(group, _)| !group.starts_with("system:"));
+        let rows = bound.map(|(group, roles)| [printable(group), printable(&names(roles))]).collect();
+        let issuers = inventory.issuers.join(" or ");
+        parts.push(format!("Whoever gets an ID token from {issuers} has access too.\n"));
+        parts.push(aligned(["group", "roles"], rows));
+    }
     if !all {
         let (nodes, revoked) = (counted(hidden.len(), "certificate"), counted(revocations.len(), "revocation"));
         parts.push(format!("--all also lists {nodes} of nodes and {revoked}.\n"));

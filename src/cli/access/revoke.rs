@@ -54,7 +54,11 @@ fn text(target: &Target, Revoked { user, credentials }: &Revoked) -> String {
             "Its pods and their tokens remain until you run `kubectl delete node {node}`.\n\
              Delete the join tokens that it may have: see `barque access`."
         ),
-        None => "Its role bindings remain, and apply to new credentials.".to_owned(),
+        None => {
+            "Its role bindings remain, and apply to new credentials. If it has an account at an identity provider, \
+                 disable that too."
+                .to_owned()
+        }
     };
     format!("Revoked all credentials that {user} has got so far. {known}\n{next}\n")
 }

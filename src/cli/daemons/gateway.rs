@@ -51,13 +51,17 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
         options.epoch.raise(gateway_epoch::load(path, &file.trust));
     }
     // The cluster gives its list of masters to authenticated users only; without one the list stays as given.
+    let token = kubeconfig.as_ref().and_then(|file| file.token.clone()).and_then(|source| {
+        Some(client::Token::obtain(source).inspect_err(|error| warn!(%error, "not refreshing list of masters")).ok()?.0)
+    });
     let dates = kubeconfig.as_ref().zip(args.kubeconfig.clone()).map(|(file, path)| check_dates(file, &[path]));
     if let Some(Err(error)) = dates {
         warn!(%error, "not refreshing list of masters");
-    } else if let (Some(trust), Some(own)) = (&trust, &own) {
-        let asking = tls::api_client(trust, Some(Arc::clone(own)))?;
+    } else if let Some(trust) = trust.as_ref().filter(|_| own.is_some() || token.is_some()) {
+        let asking = tls::api_client(trust, own.clone())?;
         let shared = client::Options { epoch: options.epoch.clone(), ..client::Options::default() };
-        options.refresh = Some(gateway::from_cluster(Client::with_options(endpoints.clone(), asking, shared)));
+        options.refresh =
+            Some(gateway::from_cluster(Client::with_options(endpoints.clone(), asking, shared).with_token(token)));
     }
     let listener = TcpListener::bind(args.listen).await.map_err(|source| Error::Listen {
         what: "the gateway",

@@ -119,7 +119,7 @@ impl Document {
 
     /// The document as YAML. Secret.
     pub fn to_yaml(&self) -> String {
-        yaml_lines(&self.0).join("\n") + "\n"
+        to_yaml(&self.0)
     }
 
     fn current(&self) -> Option<String> {
@@ -157,6 +157,10 @@ fn is_own(name: &Value, id: &str) -> bool {
 }
 
 /// A value in YAML's block style, as kubectl writes it.
+pub fn to_yaml(value: &Value) -> String {
+    yaml_lines(value).join("\n") + "\n"
+}
+
 fn yaml_lines(value: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     match value {

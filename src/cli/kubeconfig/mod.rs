@@ -14,8 +14,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use client::kubeconfig::Server;
-use client::{Client, Kubeconfig};
-use identity::{Authority, CaBundle, Credential, ReloadableCert, tls};
+use client::{Client, Kubeconfig, TokenSource};
+use identity::{Authority, CaBundle, Credential};
 use serde_json::Value;
 
 use crate::args::KubeconfigArgs;
@@ -63,6 +63,7 @@ pub fn assemble(
         user: format!("{USER_PREFIX}{}", short(cluster)),
         trust: authority.serving()?,
         credential: Some(credential),
+        token: None,
     })
 }
 
@@ -154,9 +155,15 @@ fn places_of(flag: Option<PathBuf>, variable: Option<&OsStr>, defaults: impl FnO
 pub fn administrator(places: &[PathBuf]) -> Result<(Client, CaBundle), Error> {
     let file = Kubeconfig::load_merged(places)?;
     check_dates(&file, places)?;
-    let endpoints = file.endpoints()?;
-    let own = file.credential.map(ReloadableCert::new).transpose()?;
-    Ok((Client::new(endpoints, tls::api_client(&file.trust, own)?), file.trust))
+    // Such a file is used without being named, and may have come with somebody else's repository.
+    let named = places_of(None, std::env::var_os("KUBECONFIG").as_deref(), Vec::new);
+    if let Some(found) = places.iter().find(|path| path.ends_with(DEFAULT) && !named.contains(path))
+        && matches!(file.token, Some(TokenSource::File(_) | TokenSource::Plugin(_)))
+    {
+        let found = found.display();
+        return Err(Error::Usage(format!("{found} has exec or tokenFile: if you trust it, set KUBECONFIG={found}")));
+    }
+    Ok((file.client(file.endpoints()?)?, file.trust))
 }
 
 /// Fails when the certificate of a kubeconfig's user is not valid now: masters would only close the connection.

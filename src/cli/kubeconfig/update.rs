@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::kubeconfig::Server;
-use client::{Address, Call, Client, Endpoints, Kubeconfig};
-use identity::{ReloadableCert, files, tls};
+use client::{Address, Call, Endpoints, Kubeconfig};
+use identity::files;
 use objects::CompactSort;
 use serde_json::Value;
 
@@ -23,9 +23,8 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
     kubeconfig::check_dates(&file, &[path.to_owned()])?;
     let named = file.endpoints()?.addresses();
     let given = servers.iter().map(|server| server.parse()).collect::<Result<Vec<Address>, _>>()?;
-    let own = file.credential.clone().map(ReloadableCert::new).transpose()?;
     let endpoints = Endpoints::in_order(given.into_iter().chain(named.clone()))?;
-    let client = Client::new(endpoints, tls::api_client(&file.trust, own)?);
+    let client = file.client(endpoints)?;
     let masters = status::masters(&client).await;
     let running: Vec<Address> =
         masters.iter().filter(|(.., view)| view.is_ok()).map(|(_, address, _)| address.clone()).collect();

@@ -63,6 +63,7 @@ pub async fn run(user: &str, args: &KubeconfigArgs) -> Result<(), Error> {
         user: format!("{user}-{id}"),
         trust,
         credential: Some(credential),
+        token: None,
     };
     print!("{}", with_namespace(&file.to_yaml(), namespaces.first()));
     notes.iter().for_each(|note| eprintln!("{note}"));

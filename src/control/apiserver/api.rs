@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::access::authentication::Authenticator;
 use crate::access::authorization::Authorizer;
 use crate::access::backlog::Backlog;
+use crate::access::id_tokens::IdTokens;
 use crate::access::limiter::{Limiter, Permit};
 use crate::access::revocation::Revocations;
 use crate::access::signing_keys::SigningKeys;
@@ -118,6 +119,7 @@ impl Api {
     pub fn new(options: Options, registry: Arc<Registry>, cluster: Arc<dyn Cluster>, stopping: Stopping) -> Arc<Self> {
         let store = registry.store.clone();
         let outbound = Outbound::new(store.clone(), Arc::clone(&cluster));
+        let id_tokens = IdTokens::new(outbound.clone());
         Arc::new(Self {
             aggregation: Aggregation::new(outbound.clone()),
             outbound,
@@ -125,7 +127,7 @@ impl Api {
             quorum_checked: Mutex::new(None),
             backlog: Backlog::new(store.clone(), options.backlog_max),
             documents: DocumentCache::default(),
-            authenticator: Authenticator::new(store.clone(), SigningKeys::new(cluster.signing_seal())),
+            authenticator: Authenticator::new(store.clone(), SigningKeys::new(cluster.signing_seal()), id_tokens),
             authorizer: Authorizer::new(store.clone()),
             revocations: Revocations::new(store.clone()),
             store,

@@ -60,6 +60,8 @@ pub enum AccessApi {
     Inventory,
     /// Revocation.
     Revocations,
+    /// The settings for OIDC.
+    Authentication,
 }
 
 /// One of Barque's own endpoints.
@@ -140,6 +142,7 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         replica_model::api::PROMOTE => return Ok(Route::Barque(BarqueApi::ReplicaPromotion)),
         access_model::api::ACCESS => return Ok(Route::Access(AccessApi::Inventory)),
         access_model::api::REVOCATIONS => return Ok(Route::Access(AccessApi::Revocations)),
+        access_model::api::AUTHENTICATION => return Ok(Route::Access(AccessApi::Authentication)),
         "/barque/v1/why" => return Ok(Route::Barque(BarqueApi::Why)),
         "/barque/v1/plan" => return Ok(Route::Barque(BarqueApi::Plan)),
         "/barque/v1/history" => return Ok(Route::Barque(BarqueApi::History)),

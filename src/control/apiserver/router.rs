@@ -168,11 +168,12 @@ async fn dispatch(
     audit_attributes(audit, &route, &parts, query.as_ref().ok());
     let has_certificate = !caller.is_anonymous();
     summary.proof = parts.extensions.get().map(|shown| api.authenticator.check_certificate(from, shown)).transpose()?;
-    let real = api.authenticator.caller(from, caller, &mut parts.headers, store_deadline).await?;
+    let (real, token) = api.authenticator.caller(from, caller, &mut parts.headers, store_deadline).await?;
     if real.is_anonymous() || authentication::is_removed_master(&api.store, &real) {
         return Err(Status::unauthorized());
     }
     if !has_certificate {
+        summary.proof = token;
         summary.user.clone_from(&real.user);
         audit.set_user(&real);
     }

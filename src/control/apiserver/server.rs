@@ -82,7 +82,9 @@ pub fn serve(
         // Aborted when the server ends.
         let mut background = JoinSet::new();
         let following = Arc::clone(&api);
-        background.spawn(async move { following.revocations.run().await });
+        background.spawn(async move {
+            tokio::join!(following.revocations.run(), following.authenticator.id_tokens.fetcher.run())
+        });
         while let Some(accepted) = stopping.unless(listener.accept()).await {
             while connections.try_join_next().is_some() {}
             match accepted {

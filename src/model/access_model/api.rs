@@ -1,4 +1,4 @@
-//! The paths and messages by which administrators see and revoke access.
+//! The paths and messages by which administrators see, grant and revoke access.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::authentication::Authentication;
 use crate::certificate::Certificate;
 use crate::revocation::Revocation;
 
@@ -13,6 +14,30 @@ use crate::revocation::Revocation;
 pub const ACCESS: &str = "/barque/v1/access";
 /// POST takes a [`Revoke`], and returns [`Revoked`].
 pub const REVOCATIONS: &str = "/barque/v1/revocations";
+/// GET returns the [`AuthenticationStatus`]. POST takes a [`Configure`], and returns the same.
+pub const AUTHENTICATION: &str = "/barque/v1/authentication";
+
+/// A request to replace the settings for OIDC.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Configure {
+    /// The new settings; `None` turns OIDC off.
+    pub settings: Option<Authentication>,
+    /// Also if that may lock the caller out.
+    pub force: bool,
+    /// Only checks them.
+    pub dry_run: bool,
+}
+
+/// The settings for OIDC.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AuthenticationStatus {
+    /// `None` while it is off.
+    pub settings: Option<Authentication>,
+    /// Why this master's last request for keys has failed, by issuer.
+    pub problems: BTreeMap<String, String>,
+}
 
 /// What is to be revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +126,8 @@ impl Roles {
 pub struct Inventory {
     /// The known credentials that are valid.
     pub credentials: Vec<Credential>,
+    /// The issuers whose ID tokens are accepted.
+    pub issuers: Vec<String>,
     /// What bindings grant.
     pub roles: Roles,
     /// The revocations in force.

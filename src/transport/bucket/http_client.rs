@@ -9,7 +9,6 @@ use http::header::{CONTENT_LENGTH, DATE, HOST, IF_NONE_MATCH, RANGE};
 use http::{HeaderName, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
-use identity::CaBundle;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -24,9 +23,6 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// A refusal is attributed to the clock if that differs from the server's by more than this many seconds.
 const SKEW_MAX: u64 = 600;
-/// Where distributions keep their CA certificates.
-const SYSTEM_CAS: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -103,13 +99,7 @@ impl HttpClient {
     }
 
     fn tls(&self) -> Result<Arc<ClientConfig>, String> {
-        let build = || {
-            let system = || SYSTEM_CAS.iter().find_map(|path| std::fs::read_to_string(path).ok());
-            let pem = self.ca.clone().or_else(system).ok_or("the package ca-certificates is not installed")?;
-            let config = CaBundle::from_pem(pem).and_then(|trust| identity::tls::external_client(Some(&trust), None));
-            config.map_err(|error| format!("invalid CA certificates: {error}"))
-        };
-        self.tls.get_or_init(build).clone()
+        self.tls.get_or_init(|| identity::tls::internet_client(self.ca.as_deref())).clone()
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use base::{Backoff, percent};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{ACCEPT, HeaderValue, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
 use http::response::Parts;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
@@ -28,7 +28,7 @@ use crate::connection::{Connection, Pings, SendFailure, explain};
 use crate::limits::{ANSWER_BYTES_MAX, CALL_DEADLINE, CONNECT_DEADLINE, PAGE_OBJECTS, ROUND_PAUSE, THROTTLED_MAX};
 use crate::newest_epoch::epoch_of;
 use crate::watch::{Watch, watch_path};
-use crate::{Address, Endpoints, Error, NewestEpoch};
+use crate::{Address, Endpoints, Error, NewestEpoch, Token};
 
 const PRODUCT: &str = concat!("barque/", env!("CARGO_PKG_VERSION"));
 
@@ -71,6 +71,7 @@ impl Default for Options {
 #[derive(Debug, Clone)]
 pub struct Client {
     shared: Arc<Shared>,
+    token: Option<Arc<Token>>,
 }
 
 #[derive(Debug)]
@@ -161,6 +162,22 @@ impl Client {
                 slots: Mutex::default(),
                 rewatch_spread: Mutex::default(),
             }),
+            token: None,
+        }
+    }
+
+    /// A client that sends this token over the same connections.
+    #[must_use]
+    pub fn with_token(&self, token: Option<Arc<Token>>) -> Self {
+        Self { shared: Arc::clone(&self.shared), token }
+    }
+
+    /// Checks a call and renews the token, before the call's deadline begins.
+    async fn prepare(&self, call: &Call) -> Result<(), Error> {
+        build(call)?;
+        match &self.token {
+            Some(token) => token.renew_if_due().await,
+            None => Ok(()),
         }
     }
 
@@ -200,7 +217,7 @@ impl Client {
     /// [`Error::Answer`] when the answer is too large, [`Error::Request`] for a malformed call.
     pub fn request(&self, call: Call) -> BoxFuture<'_, Result<Response, Error>> {
         Box::pin(async move {
-            build(&call)?;
+            self.prepare(&call).await?;
             let _permit = match &self.shared.options.permits {
                 Some(permits) => permits.acquire().await.ok(),
                 None => None,
@@ -225,7 +242,7 @@ impl Client {
     /// As [`request`](Self::request).
     pub fn request_to<'a>(&'a self, master: &'a Address, call: Call) -> BoxFuture<'a, Result<Response, Error>> {
         Box::pin(async move {
-            build(&call)?;
+            self.prepare(&call).await?;
             let progress = Progress::default();
             let deadline = self.deadline(&call);
             let failed = |sent: bool, reason: String| {
@@ -354,7 +371,7 @@ impl Client {
     pub fn watch<'a>(&'a self, path: &'a str, from: Option<&'a str>) -> BoxFuture<'a, Result<Watch, Error>> {
         Box::pin(async move {
             let call = Call::get(watch_path(path, from));
-            build(&call)?;
+            self.prepare(&call).await?;
             let end = Instant::now() + self.deadline(&call);
             let opening = async {
                 let mut pause = Backoff::doubling(ROUND_PAUSE.0, ROUND_PAUSE.1);
@@ -449,6 +466,9 @@ impl Client {
         let outcome = self.exchange(master, call, progress).await;
         let status = outcome.as_ref().ok().and_then(|response| Some(response.as_ref()?.status));
         crate::metrics::record(&call.method, status, start.elapsed());
+        if let (Some(StatusCode::UNAUTHORIZED), Some(token)) = (status, &self.token) {
+            token.mark_refused();
+        }
         progress.ask(None);
         match outcome {
             Ok(Some(response)) => Attempt::Answered(response),
@@ -494,6 +514,7 @@ impl Client {
     fn build(&self, call: &Call) -> Result<Request<Full<Bytes>>, SendFailure> {
         let mut request = build(call).map_err(malformed)?;
         self.epoch().name_in(request.headers_mut());
+        request.headers_mut().extend(self.token.as_ref().and_then(|token| Some((AUTHORIZATION, token.header()?))));
         Ok(request)
     }
 

@@ -78,6 +78,10 @@ pub enum Error {
     /// A kubeconfig does not hold what is needed.
     #[error("invalid kubeconfig: {0}")]
     Kubeconfig(String),
+
+    /// The token of a kubeconfig cannot be had.
+    #[error("failed to get the credential of the kubeconfig: {0}")]
+    Token(String),
     /// A master refused to let this machine join.
     #[error("joining was refused: {message}")]
     JoinRefused {

@@ -1,15 +1,15 @@
 //! Kubeconfigs, by which kubectl and every other Kubernetes client finds a cluster.
 //!
 //! They are written in one simple shape, and read leniently: files edited by people or by other tools work as long as
-//! they name servers, a trusted authority and a client certificate.
+//! they name servers, a trusted authority, and a client certificate, a token or a credential plugin.
 
 mod file;
 
-use crate::{Address, Endpoints, Error};
+use crate::{Address, Client, Endpoints, Error, Token, TokenSource};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use file::{File, unusable};
-use identity::{CaBundle, Credential, files};
+use identity::{CaBundle, Credential, ReloadableCert, files, tls};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -26,6 +26,8 @@ pub struct Kubeconfig {
     pub trust: CaBundle,
     /// The user's certificate and key; absent in a file without them.
     pub credential: Option<Credential>,
+    /// The token of a user without a certificate. It is read, but not written.
+    pub token: Option<TokenSource>,
 }
 
 /// One way to the cluster.
@@ -109,8 +111,17 @@ impl Kubeconfig {
         let user = file.users.iter().find(|user| user.name == context.context.user);
         let own = user.map(|named| named.user.certificate_and_key()).transpose()?.flatten();
         let credential = own.map(|(certificate, key)| Credential::new(certificate, key)).transpose()?;
+        let cluster = serde_json::json!({"server": current.cluster.server, "certificate-authority-data": STANDARD.encode(&authority)});
+        let token = user.filter(|_| credential.is_none()).and_then(|named| named.user.token(cluster));
         let user = context.context.user.clone();
-        Ok(Self { current: file.current_context, servers, user, trust: CaBundle::from_pem(authority)?, credential })
+        Ok(Self {
+            current: file.current_context,
+            servers,
+            user,
+            trust: CaBundle::from_pem(authority)?,
+            credential,
+            token,
+        })
     }
 
     /// Writes the file, readable by its owner only, replaced as a whole.
@@ -148,6 +159,16 @@ impl Kubeconfig {
         let file = File::merge(paths.iter().filter_map(|path| File::read(path).ok()?));
         let current = file.contexts.into_iter().find(|context| context.name == file.current_context)?;
         current.context.namespace.filter(|namespace| !namespace.is_empty())
+    }
+
+    /// A client of these servers, as the user. Blocks while a credential plugin runs.
+    ///
+    /// # Errors
+    /// [`Error::Token`] or [`Error::Identity`] when the credential cannot be used.
+    pub fn client(&self, endpoints: Endpoints) -> Result<Client, Error> {
+        let (token, issued) = self.token.clone().map(Token::obtain).transpose()?.unzip();
+        let own = self.credential.clone().or(issued.flatten()).map(ReloadableCert::new).transpose()?;
+        Ok(Client::new(endpoints, tls::api_client(&self.trust, own)?).with_token(token))
     }
 
     /// The servers as a list to call, the current one first.
@@ -191,6 +212,7 @@ mod tests {
             user: "admin: the first".to_owned(),
             trust: authority.serving().unwrap(),
             credential: Some(authority.administrator("admin").unwrap()),
+            token: None,
         }
     }
 

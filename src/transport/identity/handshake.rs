@@ -18,6 +18,9 @@ pub const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 /// The reason in the error of a handshake with a peer that speaks another protocol, such as plain HTTP.
 pub const NOT_TLS: &str = "the peer did not speak TLS";
 
+/// How the reason begins if the peer's CA is not trusted.
+pub const UNKNOWN_AUTHORITY: &str = "the certificate was issued by another authority";
+
 /// The stream of a caller. It ends when the authority that issued the caller's certificate is no longer trusted, or that of
 /// others, if the caller has shown no certificate.
 pub type Accepted<S> = Revocable<server::TlsStream<S>>;
@@ -86,9 +89,7 @@ fn failure(error: std::io::Error) -> Error {
     let reason = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(Other(refusal))) => refusal.0.to_string(),
         Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {
-            "the certificate was issued by another authority: it belongs to another cluster or an impostor, or \
-             predates a key replacement"
-                .to_owned()
+            format!("{UNKNOWN_AUTHORITY}: it belongs to another cluster or an impostor, or predates a key replacement")
         }
         Some(rustls::Error::InvalidCertificate(
             Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },

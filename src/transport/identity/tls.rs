@@ -15,6 +15,9 @@ use std::sync::Arc;
 
 /// The protocols offered where HTTP/2 and HTTP/1.1 are both spoken, the preferred one first.
 const ALPN_HTTP: [&[u8]; 2] = [b"h2", b"http/1.1"];
+/// Where distributions keep their CA certificates.
+const SYSTEM_CAS: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
 /// The TLS configuration of a server, and whom it trusts.
 #[derive(Debug)]
@@ -107,6 +110,17 @@ pub fn external_client(trust: Option<&CaBundle>, own: Option<Arc<ReloadableCert>
         None => AcceptedServers::Any,
     };
     client_of(accepted, own, &ALPN_HTTP[1..])
+}
+
+/// As [`external_client`], with the authorities in `pem`, or else with those of the operating system.
+///
+/// # Errors
+/// Why there are no usable authorities.
+pub fn internet_client(pem: Option<&str>) -> Result<Arc<ClientConfig>, String> {
+    let system = || SYSTEM_CAS.iter().find_map(|path| std::fs::read_to_string(path).ok());
+    let pem = pem.map(str::to_owned).or_else(system).ok_or("the package ca-certificates is not installed")?;
+    let config = CaBundle::from_pem(pem).and_then(|trust| external_client(Some(&trust), None));
+    config.map_err(|error| format!("invalid CA certificates: {error}"))
 }
 
 /// For probes: accepts any server, as `insecure-skip-tls-verify` does. Never send a credential, a token or data over

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::first_use::FirstUses;
+use super::id_tokens::{IdTokens, Refused};
 use super::signing_keys::SigningKeys;
 use crate::errors;
 
@@ -44,12 +45,16 @@ pub struct Authenticated {
     pub caller: Caller,
     /// Those of the given audiences that the token is for.
     pub audiences: Vec<String>,
+    /// The token, if it can be revoked.
+    pub proof: Option<Proof>,
 }
 
 /// Why a token was not accepted.
 pub enum Rejection {
     /// It is not valid; the reason quotes no part of it.
     Invalid(&'static str),
+    /// It is a person's token and not valid. Its holder learns the reason only if it is genuine.
+    Refused(Refused),
     /// The state could not be read.
     Unavailable(Status),
 }
@@ -122,12 +127,14 @@ pub struct Authenticator {
     /// Limits log lines about tokens that were not accepted.
     refused_tokens: LogLimit,
     first_uses: FirstUses,
+    /// Verifies the tokens of OIDC issuers.
+    pub id_tokens: IdTokens,
 }
 
 impl Authenticator {
     /// Checks tokens against the objects in `store` and these keys.
-    pub fn new(store: Store, signing_keys: SigningKeys) -> Self {
-        Self { store, signing_keys, refused_tokens: LogLimit::default(), first_uses: FirstUses::default() }
+    pub fn new(store: Store, signing_keys: SigningKeys, id_tokens: IdTokens) -> Self {
+        Self { store, signing_keys, id_tokens, refused_tokens: LogLimit::default(), first_uses: FirstUses::default() }
     }
 
     /// Checks the certificate of a request's connection.
@@ -141,7 +148,9 @@ impl Authenticator {
         Ok(proof)
     }
 
-    /// The caller of a request. `certified` is the subject of the connection's certificate, anonymous without one; it
+    /// The caller of a request, and its token if that can be revoked.
+    ///
+    /// `certified` is the subject of the connection's certificate, anonymous without one; it
     /// takes precedence over any token.
     ///
     /// # Errors
@@ -152,14 +161,16 @@ impl Authenticator {
         certified: Caller,
         headers: &mut HeaderMap,
         deadline: Instant,
-    ) -> Result<Caller, Status> {
+    ) -> Result<(Caller, Option<Proof>), Status> {
         let bearer = Bearer::take(headers);
         if !certified.is_anonymous() {
-            return Ok(certified);
+            return Ok((certified, None));
         }
         let outcome = match bearer {
-            Ok(None) => return Ok(certified),
-            Ok(Some(bearer)) => self.authenticate(&bearer, &[ISSUER], deadline).await.map(|found| found.caller),
+            Ok(None) => return Ok((certified, None)),
+            Ok(Some(bearer)) => {
+                self.authenticate(&bearer, &[ISSUER], deadline).await.map(|found| (found.caller, found.proof))
+            }
             Err(reason) => Err(Rejection::Invalid(reason)),
         };
         outcome.map_err(|rejection| match rejection {
@@ -167,6 +178,10 @@ impl Authenticator {
             Rejection::Invalid(reason) => {
                 self.refused_tokens.line(|left_out| warn!(%from, reason, left_out, "rejected bearer token"));
                 Status::unauthorized()
+            }
+            Rejection::Refused(Refused { reason, is_genuine }) => {
+                self.refused_tokens.line(|left_out| warn!(%from, reason, left_out, "rejected bearer token"));
+                if is_genuine { errors::unauthorized(reason) } else { Status::unauthorized() }
             }
         })
     }
@@ -185,13 +200,19 @@ impl Authenticator {
         if let Some(token) = BootstrapToken::parse(text) {
             return bootstrap(&state, &token, audiences, now);
         }
+        if let Some(known) = self.id_tokens.cached(&state, text, now) {
+            return person(&state, known.caller.clone(), Proof::IdToken(Arc::clone(&known.token)), audiences);
+        }
         let refused = |error: identity::Error| match error {
             identity::Error::Bearer(reason) => Rejection::Invalid(reason),
             _ => Rejection::Invalid("it cannot be read"),
         };
         let ring = self.signing_keys.ring(&state);
-        let ring = ring.ok_or(Rejection::Invalid("this master has no token signing keys yet"))?;
-        let claims = ring.verify(text).map_err(refused)?;
+        let ring = ring.ok_or(Rejection::Invalid("this master has no token signing keys yet"));
+        let claims = match ring.and_then(|ring| ring.verify(text).map_err(refused)) {
+            Ok(claims) => claims,
+            Err(rejection) => return Box::pin(self.id_token(text, audiences, rejection)).await,
+        };
         let (claims, audiences) = Claims::read(&claims, audiences, now).map_err(refused)?;
         if check_bound_objects(&state, claims.bound(), now).is_err() {
             // Only tokens with a valid signature get here, so unknown callers cannot make this master send requests to
@@ -201,8 +222,29 @@ impl Authenticator {
             let state = state.map_err(|error| Rejection::Unavailable(errors::status(error, &key)))?;
             check_bound_objects(&state, claims.bound(), now).map_err(Rejection::Invalid)?;
         }
-        Ok(Authenticated { caller: claims.caller(), audiences })
+        Ok(Authenticated { caller: claims.caller(), audiences, proof: None })
     }
+
+    /// Authenticates a token that the cluster has not signed. `otherwise` is the result unless it may be an ID token.
+    async fn id_token(&self, text: &str, audiences: &[&str], otherwise: Rejection) -> Result<Authenticated, Rejection> {
+        let is_on = registry::access::authentication(&self.store.shared()).is_some();
+        let token = match oidc::Token::decode(text) {
+            Ok(token) if token.issuer() != ISSUER => token,
+            Err(refusal) if is_on => return Err(Rejection::Refused(refusal.into())),
+            _ => return Err(otherwise),
+        };
+        let verified = self.id_tokens.verify(text, &token).await.map_err(Rejection::Refused)?;
+        person(&self.store.shared(), verified.caller.clone(), Proof::IdToken(Arc::clone(&verified.token)), audiences)
+    }
+}
+
+/// Accepts a person's valid token, unless it is revoked. As upstream, it is for the API alone.
+fn person(state: &State, caller: Caller, proof: Proof, audiences: &[&str]) -> Result<Authenticated, Rejection> {
+    if !audiences.contains(&ISSUER) {
+        return Err(Rejection::Invalid("the tokens of users are for the API only"));
+    }
+    proof.check(state).map_err(|reason| Rejection::Refused(Refused { reason, is_genuine: true }))?;
+    Ok(Authenticated { caller, audiences: vec![ISSUER.to_owned()], proof: Some(proof) })
 }
 
 fn bootstrap(
@@ -221,7 +263,7 @@ fn bootstrap(
     };
     let Ok(secret) = stored.to_value() else { return Err(unknown) };
     match token.verify(&secret, now) {
-        Ok(caller) => Ok(Authenticated { caller, audiences: vec![ISSUER.to_owned()] }),
+        Ok(caller) => Ok(Authenticated { caller, audiences: vec![ISSUER.to_owned()], proof: None }),
         Err(identity::Error::Bearer(reason)) => Err(Rejection::Invalid(reason)),
         Err(_) => Err(unknown),
     }

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use access_model::{MemberRevocations, Record, Revocation, digest};
+use access_model::{Authentication, MemberRevocations, Record, Revocation, digest};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -44,7 +44,7 @@ impl Revocations {
 
     /// Wakes streams whenever their credentials may have been revoked. Never returns.
     pub async fn run(&self) {
-        let resources = [Revocation::RESOURCE.into(), removed_masters::resource()];
+        let resources = [Revocation::RESOURCE.into(), Authentication::RESOURCE.into(), removed_masters::resource()];
         join_all(resources.map(|resource| self.follow(resource))).await;
     }
 

@@ -12,6 +12,7 @@ pub mod aggregation;
 mod endpoints;
 pub mod extension_servers;
 mod fault;
+pub mod provider;
 pub mod stream;
 pub mod webhook;
 

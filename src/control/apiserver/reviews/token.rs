@@ -22,11 +22,13 @@ pub async fn status(context: &RequestContext, spec: &Value) -> Result<Value, Sta
         return Err(Status::bad_request(format!("at most {AUDIENCES_MAX} audiences are allowed")));
     }
     let audiences = if asked.is_empty() { vec![ISSUER] } else { asked };
+    let invalid = |reason: &str| json!({"user": {}, "error": format!("invalid bearer token: {reason}")});
     match context.api.authenticator.authenticate(&Bearer::new(text), &audiences, context.store_deadline()).await {
         Ok(found) => Ok(json!({
             "authenticated": true, "user": found.caller.user_info(), "audiences": found.audiences,
         })),
-        Err(Rejection::Invalid(reason)) => Ok(json!({"user": {}, "error": format!("invalid bearer token: {reason}")})),
+        Err(Rejection::Invalid(reason)) => Ok(invalid(reason)),
+        Err(Rejection::Refused(refused)) => Ok(invalid(&refused.reason)),
         Err(Rejection::Unavailable(status)) => Err(status),
     }
 }

@@ -73,6 +73,17 @@ pub fn put<T: Record>(record: &T) -> Result<Change, Status> {
     Ok(Change::Put { key, object: Arc::new(object) })
 }
 
+/// The change that stores a record, or without one deletes that of this name, if it exists.
+///
+/// # Errors
+/// As [`put`].
+pub fn replacement<T: Record>(state: &State, name: &str, record: Option<&T>) -> Result<Option<Change>, Status> {
+    match record {
+        Some(record) => put(record).map(Some),
+        None => Ok(state.get(&key::<T>(name)).map(|stored| Change::Delete { key: stored.key.clone() })),
+    }
+}
+
 /// The precondition that a record stays as it is in `state`, or absent.
 pub fn unchanged<T: Record>(state: &State, name: &str) -> Precondition {
     let key = key::<T>(name);

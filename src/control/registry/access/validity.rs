@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use access_model::{Certificate, KnownCertificate, MemberRevocations, Revocation};
+use access_model::{Authentication, Certificate, IdToken, KnownCertificate, MemberRevocations, Revocation};
 use identity::names;
 use jiff::Timestamp;
 use objects::Key;
@@ -16,6 +16,8 @@ use super::records;
 pub enum Proof {
     /// A client certificate.
     Certificate(Arc<Certificate>),
+    /// An ID token of an OIDC issuer.
+    IdToken(Arc<IdToken>),
 }
 
 impl Proof {
@@ -23,6 +25,7 @@ impl Proof {
     pub fn user(&self) -> &str {
         match self {
             Self::Certificate(certificate) => &certificate.user,
+            Self::IdToken(token) => &token.user,
         }
     }
 
@@ -30,6 +33,7 @@ impl Proof {
     pub fn depends_on(&self, id: &str) -> bool {
         match self {
             Self::Certificate(certificate) => certificate.serial == id,
+            Self::IdToken(_) => false,
         }
     }
 
@@ -40,6 +44,7 @@ impl Proof {
     pub fn check(&self, state: &State) -> Result<(), String> {
         match self {
             Self::Certificate(certificate) => check_certificate(state, certificate),
+            Self::IdToken(token) => check_id_token(state, token),
         }
     }
 }
@@ -57,6 +62,22 @@ pub(super) fn check_certificate(state: &State, certificate: &Certificate) -> Res
         None => "ask an administrator for a new kubeconfig, or run `barque kubeconfig --install` as root on a master",
     };
     Err(format!("the certificate of {user} was revoked at {:.0}; {remedy}", revocation.at))
+}
+
+/// Its expiry ends no stream, as upstream.
+fn check_id_token(state: &State, IdToken { user, issuer, issued, .. }: &IdToken) -> Result<(), String> {
+    if authentication(state).is_none_or(|settings| settings.issuer(issuer).is_none()) {
+        return Err(format!("the cluster no longer accepts tokens of {issuer}"));
+    }
+    match covering(state, user, *issued, || None) {
+        Some(revocation) => Err(format!("the tokens of {user} were revoked at {:.0}; get a new one", revocation.at)),
+        None => Ok(()),
+    }
+}
+
+/// The settings for OIDC; `None` while it is off.
+pub fn authentication(state: &State) -> Option<Arc<Authentication>> {
+    records::get(state, Authentication::NAME)
 }
 
 /// The user's revocation, if it covers a credential. One that was recorded before it is covered whatever the clocks said.

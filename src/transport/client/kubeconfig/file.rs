@@ -1,7 +1,7 @@
 //! Kubeconfig files on disk: one or several, read and merged as kubectl does it (upstream's
 //! `client-go/tools/clientcmd`).
 
-use crate::Error;
+use crate::{Error, Plugin, TokenSource};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer};
@@ -70,6 +70,10 @@ pub(super) struct UserEntry {
     client_certificate: Option<PathBuf>,
     client_key_data: Option<String>,
     client_key: Option<PathBuf>,
+    token: Option<String>,
+    #[serde(rename = "tokenFile")]
+    token_file: Option<PathBuf>,
+    exec: Option<Box<Plugin>>,
 }
 
 /// kubectl writes `null` for what is empty.
@@ -86,9 +90,14 @@ impl File {
         let mut file = file.unwrap_or_default();
         let clusters = file.clusters.iter_mut().map(|named| &mut named.cluster.certificate_authority);
         let users = file.users.iter_mut().map(|named| &mut named.user);
-        let users = users.flat_map(|user| [&mut user.client_certificate, &mut user.client_key]);
+        let users = users.flat_map(|user| [&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
         for path in clusters.chain(users).flatten().filter(|path| !path.as_os_str().is_empty()) {
             *path = folder.join(&*path);
+        }
+        let plugins = file.users.iter_mut().filter_map(|named| named.user.exec.as_mut());
+        // A bare name is looked up in PATH.
+        for plugin in plugins.filter(|plugin| plugin.command.components().count() > 1) {
+            plugin.command = folder.join(&plugin.command);
         }
         Ok(file)
     }
@@ -136,6 +145,16 @@ impl ClusterEntry {
 }
 
 impl UserEntry {
+    /// The source of the user's token, in kubectl's order of precedence. `cluster` is for a plugin.
+    pub fn token(&self, cluster: serde_json::Value) -> Option<TokenSource> {
+        let file = self.token_file.clone().filter(|path| !path.as_os_str().is_empty()).map(TokenSource::File);
+        file.or(self.token.clone().filter(|token| !token.is_empty()).map(TokenSource::Fixed)).or_else(|| {
+            let mut plugin = self.exec.clone()?;
+            plugin.cluster = cluster;
+            Some(TokenSource::Plugin(plugin))
+        })
+    }
+
     /// The user's certificate and key, as PEM; `None` unless there are both.
     pub fn certificate_and_key(&self) -> Result<Option<(String, String)>, Error> {
         let certificate =

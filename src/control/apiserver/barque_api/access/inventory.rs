@@ -5,7 +5,7 @@ use std::sync::Arc;
 use access_model::api::Inventory;
 use objects::Status;
 use objects::records::level;
-use registry::access::{inventory, records};
+use registry::access::{authentication, inventory, records};
 
 use super::request::{authorize_path, latest};
 use crate::context::RequestContext;
@@ -16,6 +16,7 @@ pub async fn list(context: &RequestContext) -> Result<Inventory, Status> {
     let raised = state.get(&level::record_key()).and_then(|record| record.to_value().ok()).unwrap_or_default();
     Ok(Inventory {
         credentials: inventory::credentials(&state, None, &issuers, base::clock::now()),
+        issuers: authentication(&state).iter().flat_map(|it| it.issuers()).map(|(url, _)| url.to_owned()).collect(),
         roles: inventory::roles(&state),
         revocations: records::list(&state, "").into_iter().map(Arc::unwrap_or_clone).collect(),
         recorded_since: raised["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok()),

@@ -1,5 +1,6 @@
 //! The endpoints that manage credentials. Each handler authorizes its request.
 
+mod configure;
 mod inventory;
 mod request;
 mod revoke;
@@ -20,6 +21,10 @@ pub async fn answer(context: &RequestContext, which: AccessApi, body: Incoming) 
     let value = match (which, &context.method) {
         (AccessApi::Inventory, &Method::GET) => json!(inventory::list(context).await?),
         (AccessApi::Revocations, &Method::POST) => json!(revoke::revoke(context, decode(context, body).await?).await?),
+        (AccessApi::Authentication, &Method::GET) => json!(configure::show(context).await?),
+        (AccessApi::Authentication, &Method::POST) => {
+            json!(configure::replace(context, decode(context, body).await?).await?)
+        }
         _ => return Err(errors::method_not_allowed()),
     };
     Ok(reply::value(200, &value))

@@ -23,6 +23,21 @@ pub async fn authorize_path(context: &RequestContext) -> Result<(), Status> {
     context.authorize(&Attributes::path(&context.method.as_str().to_ascii_lowercase(), context.uri.path())).await
 }
 
+/// For settings that decide who can log in as whom: also requires the right to impersonate anyone.
+pub async fn authorize_settings(context: &RequestContext) -> Result<(), Status> {
+    authorize_path(context).await?;
+    for resource in ["users", "groups"] {
+        let target = rbac::Target::Resource { group: "", resource, subresource: "", namespace: "", name: "" };
+        context.authorize(&Attributes::new("impersonate", target)).await?;
+    }
+    Ok(())
+}
+
+/// 424: the identity provider has failed. Unlike with 503, clients do not try every master.
+pub fn provider_failed(message: String) -> Status {
+    Status::new(424, "FailedDependency", message)
+}
+
 /// The newest state, if all masters enforce its records of access.
 pub async fn latest(api: &Api) -> Result<State, Status> {
     let state = api.store.fresh(Instant::now() + store::DEADLINE).await.map_err(failed)?;
