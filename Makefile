@@ -148,7 +148,7 @@ bench: tools-build tools-bench
 # The same cases on a real Kubernetes and on Barque, as root: see docs/differential.md. SUITES=writes, SEEDS=1000-1499 and
 # SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test` uses.
 SEEDED_SUITES := scheduler writes controllers
-SUITES ?= $(if $(SCENARIOS),kubelet,$(SEEDED_SUITES) $(if $(SEEDS),,kubelet))
+SUITES ?= $(if $(SCENARIOS),kubelet,$(SEEDED_SUITES) $(if $(SEEDS),,tokens kubelet))
 differential: $(addprefix differential-,$(SUITES))
 
 ANSWERS_DIR := $(if $(RECORD),$(CURDIR)/tests/control_plane/answers,$(BARQUE_BUILD)/answers)
@@ -158,6 +158,11 @@ $(addprefix differential-,$(SEEDED_SUITES)): differential-%: tools-build tools-k
 		./kubernetes.sh $(CLIENTS)/kubernetes/bin $* python3 -B -m $* kubernetes
 	CI=true ANSWERS=$(ANSWERS_DIR) $(IN_TREE) $(NEXTEST) --package barque --no-capture \
 		$(if $(filter scheduler,$*),--package scheduler --lib differential,--test api control_plane::$*)
+
+differential-tokens: tools-build tools-kubernetes tools-nextest
+	cd tests/control_plane && ANSWERS=$(ANSWERS_DIR) PATH="$(CLIENTS)/kubernetes/bin:$$PATH" \
+		./kubernetes.sh $(CLIENTS)/kubernetes/bin tokens python3 -B -m tokens
+	CI=true ANSWERS=$(ANSWERS_DIR) $(IN_TREE) $(NEXTEST) --package barque --package oidc --lib differential
 
 differential-kubelet: tools-build tools-kubernetes tools-nextest
 	tests/kubelet/images.sh $(CLIENTS)/kubernetes/images.tar

@@ -20,6 +20,9 @@ serve() { # PROGRAMS SUITE
     start_api_server "$1" $ADDRESS --disable-admission-plugins RuntimeClass,ServiceAccount,TaintNodesByCondition,StorageObjectInUseProtection
     await kubectl get --raw /readyz
     # The suite starts the scheduler itself.
+  elif [ "$2" = tokens ]; then
+    # The suite starts the API server itself, after its OIDC provider.
+    start_etcd
   elif [ "$2" = controllers ]; then
     # The address of the suite's metrics server.
     ip address add 192.0.2.10/32 dev lo

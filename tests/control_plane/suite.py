@@ -51,6 +51,10 @@ def parse_arguments(suite: str, recorded_seeds: range) -> Run:
     parser.add_argument("--kubectl", default="kubectl")
     parser.add_argument("--seeds", type=seed_range, default=os.environ.get("SEEDS") or recorded_seeds)
     parsed = parser.parse_args()
+    return Run(parsed.kubectl, parsed.cluster == "kubernetes", parsed.seeds, answers_file(suite))
+
+
+def answers_file(suite: str) -> pathlib.Path:
     directory = pathlib.Path(os.environ.get("ANSWERS") or pathlib.Path(__file__).resolve().parent / "answers")
     directory.mkdir(exist_ok=True)
-    return Run(parsed.kubectl, parsed.cluster == "kubernetes", parsed.seeds, directory / f"{suite}.jsonl")
+    return directory / f"{suite}.jsonl"

@@ -23,8 +23,10 @@ write_credentials() { # ADDRESS
 END
 }
 
+start_etcd() { start etcd etcd --data-dir etcd --unsafe-no-fsync; }
+
 start_api_server() { # PROGRAMS ADDRESS FLAG...
-  start etcd etcd --data-dir etcd --unsafe-no-fsync
+  start_etcd
   start apiserver "$1/kube-apiserver" --etcd-servers http://127.0.0.1:2379 --advertise-address "$2" --allow-privileged \
     --tls-cert-file tls.crt --tls-private-key-file tls.key --client-ca-file tls.crt --authorization-mode RBAC \
     --service-cluster-ip-range 10.96.0.0/16 --service-account-issuer https://oracle.invalid \

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use crate::document::{Field, Parsed};
 use crate::refusal::{Refusal, quoted};
-use crate::selections::selections;
+use crate::selections::{is_word, selections};
 
 /// The only variable of an expression.
 #[derive(Debug, Clone, Copy)]
@@ -58,15 +58,11 @@ impl Expression {
         let source = field.required_text()?;
         let environment = Environment::default().with(variable.name(), variable.declaration());
         let program = environment.compile(source).map_err(|error| field.invalid(error.to_string()))?;
-        let (mut selected, mut aliases) = (BTreeSet::new(), BTreeMap::new());
-        for (operand, name) in selections(source) {
-            if operand == Some(variable.name()) {
-                selected.insert(name.to_owned());
-            }
-            if let Some(key) = cel::unescape(name).filter(|key| key != name) {
-                aliases.insert(name.to_owned(), key);
-            }
-        }
+        let direct = selections(source).into_iter().filter(|(operand, _)| *operand == Some(variable.name()));
+        let selected = direct.map(|(_, name)| name.to_owned()).collect();
+        // Words in string literals count too: kube-apiserver also unescapes `claims['a__dot__b']`.
+        let alias = |word: &str| Some((word.to_owned(), cel::unescape(word).filter(|key| key != word)?));
+        let aliases = source.split(|character| !is_word(character)).filter_map(alias).collect();
         Ok(Self { path: field.path.clone(), program, variable, selected, aliases })
     }
 

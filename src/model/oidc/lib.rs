@@ -1,7 +1,7 @@
 //! Verification of OIDC ID tokens, as kube-apiserver does it with an AuthenticationConfiguration.
 //!
 //! [`Token::decode`] reads a token, [`Configuration::issuer`] finds its issuer, and [`Issuer::verify`] returns an
-//! [`Identity`] or a [`Refusal`]. The caller fetches the [`Discovery`] document and the [`KeySet`], and passes the time.
+//! [`Identity`] or a [`Refusal`]. The caller supplies the [`Discovery`] document, the [`KeySet`] and the time.
 //!
 //! `differential_tests.rs` replays the verdicts of a real kube-apiserver, and lists the differences.
 //!
@@ -12,6 +12,8 @@
 
 mod claims;
 mod configuration;
+#[cfg(test)]
+mod differential_tests;
 mod discovery;
 mod document;
 mod expression;
@@ -21,6 +23,8 @@ mod mappings;
 mod refusal;
 mod rules;
 mod selections;
+#[cfg(test)]
+mod tests;
 mod token;
 
 pub use configuration::Configuration;

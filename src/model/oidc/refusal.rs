@@ -51,7 +51,10 @@ pub enum Refusal {
     #[error("the token is not valid for another {0} s: check the clocks of the provider and the masters")]
     NotYetValid(u64),
     /// A required claim is absent.
-    #[error("the token has no claim {}, which {rule} requires: check the scopes and the provider's claims", quoted(.claim))]
+    #[error(
+        "the token has no claim {}, which {rule} requires: check the scopes and the provider's claims",
+        quoted(.claim)
+    )]
     MissingClaim {
         /// The claim's name.
         claim: String,
@@ -67,7 +70,10 @@ pub enum Refusal {
         expected: &'static str,
     },
     /// This claim would have to be fetched from another endpoint.
-    #[error("the claim {} is a distributed claim, which is not supported: have the provider put it in the token", quoted(.0))]
+    #[error(
+        "the claim {} is a distributed claim, which is not supported: have the provider put it in the token",
+        quoted(.0)
+    )]
     DistributedClaim(String),
     /// The user name is an email address that the provider has not verified.
     #[error("the claim \"email_verified\" is not true: verify the email address with the provider")]
@@ -82,7 +88,8 @@ pub enum Refusal {
     },
     /// The token maps to this reserved user or group.
     #[error(
-        "the user or group {} begins with \"system:\" or \"barque:\", which are reserved: set a prefix in claimMappings",
+        "the user or group {} begins with \"system:\" or \"barque:\", which are reserved: set a prefix in \
+         claimMappings",
         quoted(.0)
     )]
     ReservedName(String),

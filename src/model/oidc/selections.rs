@@ -14,7 +14,7 @@ pub(crate) fn selections(source: &str) -> Vec<(Option<&str>, &str)> {
     (0..lexemes.len()).filter_map(selection).collect()
 }
 
-fn is_word(character: char) -> bool {
+pub(crate) fn is_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }
 
