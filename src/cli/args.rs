@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use configuration::RuntimeChoice;
 
-use crate::access::args::{AccessArgs, AuthCommand, RevokeArgs};
+use crate::access::args::{AccessArgs, AuthCommand, LoginArgs, LogoutArgs, RevokeArgs};
 use crate::admin::backup_store::args::{RestoreArgs, SelectionArgs, SiteArgs, StoreCommand};
 use crate::daemons::hollow_args::HollowArgs;
 use crate::flags;
@@ -102,6 +102,10 @@ pub enum Command {
     Access(AccessArgs),
     /// Revoke the credentials of a user or a node, or a single one, and end their open streams
     Revoke(RevokeArgs),
+    /// Log in at the cluster's identity provider, and write a kubeconfig for kubectl and barque
+    Login(LoginArgs),
+    /// End the session of `barque login`
+    Logout(LogoutArgs),
     /// Configure single sign-on with OIDC, and check tokens
     Auth {
         #[command(subcommand)]

@@ -127,6 +127,8 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Access(args) => Box::pin(access::list::run(args)).await,
         Command::Revoke(args) => Box::pin(access::revoke::run(args)).await,
         Command::Auth { command } => Box::pin(access::auth::run(command)).await,
+        Command::Login(args) => Box::pin(access::login::run(args)).await,
+        Command::Logout(args) => Box::pin(access::login::log_out(args)).await,
         Command::Version(args) => version::run(&args),
         Command::Completion(args) => manual::completion(&args),
         Command::Man(args) => manual::man(&args),

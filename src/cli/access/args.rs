@@ -1,12 +1,13 @@
 //! The flags of the commands that manage access.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use access_model::api::Target;
 use clap::{Args, Subcommand};
 use identity::names;
 
-use crate::flags::AdministratorOptions;
+use crate::flags::{self, AdministratorOptions};
 
 /// `barque access`.
 #[derive(Debug, Args)]
@@ -44,6 +45,11 @@ pub enum AuthCommand {
         /// The file, in YAML or JSON; - is standard input
         #[arg(short, long, value_name = "FILE")]
         filename: PathBuf,
+        /// Let people log in at the issuer that has this audience [default: as before]
+        #[arg(long, value_name = "ID")]
+        login_client: Option<String>,
+        #[command(flatten)]
+        login: LoginSettings,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -77,7 +83,58 @@ pub struct OidcArgs {
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     #[command(flatten)]
+    pub login: LoginSettings,
+    #[command(flatten)]
     pub change: ChangeArgs,
+}
+
+/// The flags that configure logins.
+#[derive(Debug, Args)]
+pub struct LoginSettings {
+    /// A scope to ask for; may be repeated [default: as before, else those of profile, email and groups that the provider has]
+    #[arg(long, value_delimiter = ',')]
+    pub scope: Vec<String>,
+    /// How long a login lasts, from 10s to 30d [default: as before, else 12h]
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub session_lifetime: Option<Duration>,
+    /// A file with the client secret, if the provider needs one. It stays in the cluster [default: as before]
+    #[arg(long, value_name = "FILE")]
+    pub client_secret_file: Option<PathBuf>,
+}
+
+/// `barque login`.
+#[derive(Debug, Args)]
+pub struct LoginArgs {
+    /// The URL of the cluster's API; several may be separated by commas
+    #[arg(value_name = "URL", value_delimiter = ',', required = true)]
+    pub servers: Vec<String>,
+    /// The hash of the cluster's CA, as `barque auth show` prints it [default: show it, and ask]
+    #[arg(long, value_name = "sha256:HEX", value_parser = ca_hash)]
+    pub ca_hash: Option<String>,
+    /// Print a code to approve on any device, instead of opening a browser
+    #[arg(long)]
+    pub device: bool,
+    /// The kubeconfig to add the cluster to [default: the first file of $KUBECONFIG, else ~/.kube/config]
+    #[arg(long)]
+    pub kubeconfig: Option<PathBuf>,
+    /// Act as kubectl's credential plugin: print the session, after a login if it has ended
+    #[arg(long, requires = "ca_hash", conflicts_with = "kubeconfig")]
+    pub exec_credential: bool,
+}
+
+/// `barque logout`.
+#[derive(Debug, Args)]
+pub struct LogoutArgs {
+    /// The kubeconfig that `barque login` has written [default: $KUBECONFIG, else ~/.kube/config]
+    #[arg(long)]
+    pub kubeconfig: Option<PathBuf>,
+}
+
+/// The hex digits of a hash.
+pub fn ca_hash(text: &str) -> Result<String, String> {
+    let digits = text.to_ascii_lowercase().trim_start_matches("sha256:").replace(':', "");
+    let is_valid = digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_valid { Ok(digits) } else { Err("use sha256: and 64 hex digits".into()) }
 }
 
 /// The flags of a change of the settings for OIDC.

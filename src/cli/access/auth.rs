@@ -1,16 +1,15 @@
 //! `barque auth`.
 
-use std::io::IsTerminal;
 use std::path::Path;
 
-use access_model::Authentication;
 use access_model::api::{AUTHENTICATION, AuthenticationStatus, Configure};
-use client::Client;
+use access_model::login::{LOOPBACK_PORTS, Profile, SESSION, loopback_uri};
+use access_model::{Authentication, Login, Session};
+use client::{Client, PatchKind};
 use explain::text::printable;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::args::{AuthCommand, ChangeArgs, OidcArgs};
+use super::args::{AuthCommand, ChangeArgs, LoginSettings, OidcArgs};
 use super::request;
 use crate::Error;
 use crate::flags::AdministratorOptions;
@@ -27,19 +26,21 @@ pub async fn run(command: AuthCommand) -> Result<(), Error> {
             let client = request::connect(&args.change.options)?;
             let former: AuthenticationStatus = request::get(&client, AUTHENTICATION).await?;
             let configuration = with_issuer(former.settings.as_ref(), &args, ca)?;
-            replace(&client, Some(Authentication { configuration }), &args.change).await
+            let settings = with_login(configuration, former.settings, Some(args.client_id), &args.login)?;
+            enable(&client, settings, &args.login, &args.change).await
         }
-        AuthCommand::Apply { filename, change } => {
+        AuthCommand::Apply { filename, login_client, login, change } => {
             let (configuration, client) = (read_configuration(&filename)?, request::connect(&change.options)?);
-            replace(&client, Some(Authentication { configuration }), &change).await
+            let former: AuthenticationStatus = request::get(&client, AUTHENTICATION).await?;
+            enable(&client, with_login(configuration, former.settings, login_client, &login)?, &login, &change).await
         }
-        AuthCommand::Disable(change) => replace(&request::connect(&change.options)?, None, &change).await,
+        AuthCommand::Disable(change) => disable(&change).await,
         AuthCommand::Show(options) => show(&options).await,
-        AuthCommand::Check(options) => check(&options).await,
+        AuthCommand::Check(options) => super::check::run(&options).await,
     }
 }
 
-/// The configuration with this issuer added or replaced. Other issuers stay.
+/// The configuration with this issuer in the place of the one for logins. Others, such as those of CI systems, stay.
 fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<String>) -> Result<Value, Error> {
     let mut entry = json!({
         "issuer": {"url": args.issuer, "audiences": [args.client_id]},
@@ -65,7 +66,8 @@ fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<Stri
             "this would drop the issuer's rule {lost}. Edit the output of `barque auth show` and apply it, or add --force"
         )));
     }
-    let others = former.into_iter().flat_map(Authentication::issuers).filter(|(url, _)| *url != args.issuer);
+    let replaced = [Some(args.issuer.as_str()), former.and_then(|former| Some(former.login.as_ref()?.issuer.as_str()))];
+    let others = former.into_iter().flat_map(Authentication::issuers).filter(|(url, _)| !replaced.contains(&Some(url)));
     let jwt: Vec<Value> = [entry].into_iter().chain(others.map(|(_, other)| other.clone())).collect();
     Ok(json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt}))
 }
@@ -80,16 +82,103 @@ fn read_configuration(path: &Path) -> Result<Value, Error> {
     }
 }
 
-async fn replace(client: &Client, settings: Option<Authentication>, change: &ChangeArgs) -> Result<(), Error> {
+/// Adds the login: that of a client, or else the former one while its issuer stays.
+fn with_login(
+    configuration: Value,
+    former: Option<Authentication>,
+    client_id: Option<String>,
+    flags: &LoginSettings,
+) -> Result<Authentication, Error> {
+    let mut settings = Authentication { configuration, login: None };
+    let former = former.and_then(|former| former.login).filter(|login| settings.issuer(&login.issuer).is_some());
+    let mut login = match (client_id, former) {
+        (Some(client_id), former) => {
+            let has_client = |entry: &Value| {
+                entry["issuer"]["audiences"].as_array().is_some_and(|all| all.contains(&json!(client_id)))
+            };
+            let issuer = settings.issuers().find(|(_, entry)| has_client(entry)).map(|(url, _)| url.to_owned());
+            let issuer = issuer.ok_or_else(|| Error::Usage(format!("no issuer has the audience {client_id:?}")))?;
+            let (scopes, session_seconds) =
+                former.map_or((Vec::new(), Session::LIFETIME.as_secs()), |it| (it.scopes, it.session_seconds));
+            Login { issuer, client_id, scopes, session_seconds, generation: String::new() }
+        }
+        (None, Some(former)) => former,
+        _ if flags.scope.is_empty() && flags.session_lifetime.is_none() && flags.client_secret_file.is_none() => {
+            return Ok(settings);
+        }
+        _ => return Err(Error::Usage("the flags for logins need --login-client".into())),
+    };
+    if !flags.scope.is_empty() {
+        login.scopes.clone_from(&flags.scope);
+    }
+    login.session_seconds = flags.session_lifetime.map_or(login.session_seconds, |lifetime| lifetime.as_secs());
+    settings.login = Some(login);
+    Ok(settings)
+}
+
+/// Returns the new status, unless it is a dry run.
+async fn replace(
+    client: &Client,
+    settings: Option<Authentication>,
+    change: &ChangeArgs,
+) -> Result<Option<AuthenticationStatus>, Error> {
     let wanted = Configure { settings, force: change.force, dry_run: change.dry_run };
     let status: AuthenticationStatus = request::post(client, AUTHENTICATION, &wanted).await?;
-    let text = match &status.settings {
-        _ if change.dry_run => "The settings are valid. Nothing was changed.\n".to_owned(),
-        None => "OIDC is off. Role bindings of its users remain.\n".to_owned(),
-        Some(settings) => next_steps(settings),
+    if change.dry_run {
+        request::show(&change.options, &status, "The settings are valid. Nothing was changed.\n");
+    }
+    Ok(Some(status).filter(|_| !change.dry_run))
+}
+
+fn secret_path() -> String {
+    format!("/api/v1/namespaces/kube-system/secrets/{}", Login::SECRET)
+}
+
+async fn enable(
+    client: &Client,
+    settings: Authentication,
+    flags: &LoginSettings,
+    change: &ChangeArgs,
+) -> Result<(), Error> {
+    let secret = flags.client_secret_file.as_deref().map(request::read_text).transpose()?;
+    // Both before the change, which may end the caller's own session.
+    let login_command = login_command(client, &settings).await?;
+    if let (Some(secret), Some(login), false) = (secret, &settings.login, change.dry_run) {
+        let trial = Configure { settings: Some(settings.clone()), force: change.force, dry_run: true };
+        request::post::<AuthenticationStatus>(client, AUTHENTICATION, &trial).await?;
+        let data = json!({"issuer": login.issuer, "clientId": login.client_id, "clientSecret": secret.trim()});
+        let object =
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": Login::SECRET}, "stringData": data});
+        client.patch(&format!("{}?fieldManager=barque&force=true", secret_path()), PatchKind::Apply, &object).await?;
+    }
+    let login = match login_command {
+        Some(command) => {
+            let [usual, other] = LOOPBACK_PORTS.map(loopback_uri);
+            format!("They log in with:\n  {command}\n\nThe provider must allow the redirect URIs {usual} and {other}.")
+        }
+        None => "`barque login` is off: --login-client turns it on.".to_owned(),
     };
-    request::show(&change.options, &status, &text);
+    let text = format!("{}\n{login}\n", next_steps(&settings));
+    if let Some(status) = replace(client, Some(settings), change).await? {
+        request::show(&change.options, &status, &text);
+    }
     Ok(())
+}
+
+async fn disable(change: &ChangeArgs) -> Result<(), Error> {
+    let client = request::connect(&change.options)?;
+    let Some(status) = replace(&client, None, change).await? else { return Ok(()) };
+    if let Some(error) = client.delete(&secret_path(), None).await.err().filter(|error| !error.is_not_found()) {
+        eprintln!("Warning: the Secret kube-system/{} may remain: {error}", Login::SECRET);
+    }
+    request::show(&change.options, &status, "OIDC is off, and its sessions have ended. Role bindings remain.\n");
+    Ok(())
+}
+
+async fn login_command(client: &Client, settings: &Authentication) -> Result<Option<String>, Error> {
+    let Profile { cluster, .. } = request::get(client, SESSION).await?;
+    let command = format!("barque login {} --ca-hash {}", cluster.servers.join(","), cluster.ca_hash);
+    Ok(settings.login.as_ref().map(|_| command))
 }
 
 fn next_steps(settings: &Authentication) -> String {
@@ -105,9 +194,13 @@ fn next_steps(settings: &Authentication) -> String {
 }
 
 async fn show(options: &AdministratorOptions) -> Result<(), Error> {
-    let status: AuthenticationStatus = request::get(&request::connect(options)?, AUTHENTICATION).await?;
+    let client = request::connect(options)?;
+    let status: AuthenticationStatus = request::get(&client, AUTHENTICATION).await?;
     let text = match &status.settings {
-        Some(settings) => to_yaml(&settings.configuration),
+        Some(settings) => {
+            let comment = login_command(&client, settings).await?.map(|command| format!("# To log in: {command}\n"));
+            comment.unwrap_or_default() + &to_yaml(&settings.configuration)
+        }
         None => "# OIDC is off. `barque auth oidc` turns it on.\n".to_owned(),
     };
     request::show(options, &status, &text);
@@ -118,42 +211,4 @@ async fn show(options: &AdministratorOptions) -> Result<(), Error> {
         );
     }
     Ok(())
-}
-
-#[derive(Deserialize)]
-struct TokenReview {
-    status: Verdict,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Verdict {
-    authenticated: bool,
-    user: User,
-    error: Option<String>,
-}
-
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct User {
-    username: Option<String>,
-    uid: Option<String>,
-    groups: Option<Vec<String>>,
-    extra: Option<std::collections::BTreeMap<String, Vec<String>>>,
-}
-
-async fn check(options: &AdministratorOptions) -> Result<(), Error> {
-    let text = if std::io::stdin().is_terminal() { String::new() } else { request::read_text(Path::new("-"))? };
-    let token: String = text.split_whitespace().skip_while(|word| word.eq_ignore_ascii_case("bearer")).collect();
-    if token.is_empty() {
-        return Err(Error::Usage("pass the token on standard input: barque auth check < FILE".into()));
-    }
-    let (client, review) = (request::connect(options)?, json!({"spec": {"token": token}}));
-    let TokenReview { status } = request::post(&client, "/apis/authentication.k8s.io/v1/tokenreviews", &review).await?;
-    let User { username, uid, groups, extra } = status.user.clone();
-    let extra = extra.into_iter().flatten().map(|(key, values)| ("Extra", Some(format!("{key}={}", values.join(",")))));
-    let fields =
-        [("User", username), ("UID", uid), ("Groups", groups.map(|all| all.join(", ")))].into_iter().chain(extra);
-    let text: String = fields.filter_map(|(name, value)| Some(format!("{name:<8}{}\n", printable(&value?)))).collect();
-    request::show(options, &status, &text);
-    status.error.map_or(Ok(()), |reason| Err(Error::Access(printable(&reason))))
 }

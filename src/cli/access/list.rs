@@ -52,6 +52,7 @@ fn text(inventory: &Inventory, all: bool, now: Timestamp) -> String {
 fn row(inventory: &Inventory, Credential { user, kind, expires, id, groups, from }: &Credential) -> [String; 6] {
     let by = match kind {
         Kind::Certificate => "certificate",
+        Kind::Session => "session",
         Kind::JoinToken => "join token",
         Kind::BootstrapToken => "bootstrap token",
     };

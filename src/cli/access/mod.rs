@@ -2,6 +2,8 @@
 
 pub mod args;
 pub mod auth;
+mod check;
 pub mod list;
+pub mod login;
 mod request;
 pub mod revoke;

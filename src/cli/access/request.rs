@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use access_model::login::{Grant, LOGIN, Outcome};
 use client::{Call, Client};
 use explain::text::printable;
 use http::Method;
@@ -25,6 +26,11 @@ pub fn connect(options: &AdministratorOptions) -> Result<Client, Error> {
 pub async fn post<T: DeserializeOwned>(client: &Client, path: &str, body: &impl Serialize) -> Result<T, Error> {
     let call = Call::new(Method::POST, path).json(&json!(body)).repeatable().deadline(quorum::DEADLINE);
     quorum::guard(client, send(client, call)).await
+}
+
+/// Offers a grant for a session.
+pub async fn redeem(client: &Client, grant: &Grant) -> Result<Outcome, Error> {
+    send(client, Call::new(Method::POST, LOGIN).json(&json!(grant)).repeatable().deadline(quorum::DEADLINE)).await
 }
 
 pub async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {

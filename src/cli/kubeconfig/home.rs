@@ -37,6 +37,29 @@ pub fn accounts() -> Vec<Account> {
     root.into_iter().chain(invoking.filter(|user| !user.uid.is_root()).map(account)).collect()
 }
 
+/// Edits a kubeconfig of the user who runs the command. The first time, its text is saved as `NAME.before-barque`.
+pub fn edit_own<T>(path: &Path, change: impl FnOnce(&mut Document) -> T) -> Result<T, Error> {
+    let path = &path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(Error::file("read", path))?;
+    let invalid = |reason| Error::Parse { path: path.clone(), reason };
+    let bytes = match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        Ok(found) if !found.is_file() || found.len() > BYTES_MAX => {
+            return Err(invalid("it is not a kubeconfig".into()));
+        }
+        _ => fs::read(path).map_err(Error::file("read", path))?,
+    };
+    let before = crate::text_file::decode(&bytes).and_then(|text| Document::parse(&text)).map_err(invalid)?;
+    let (mut after, copy) = (before.clone(), path.with_added_extension("before-barque"));
+    let outcome = change(&mut after);
+    if after != before {
+        if !before.is_empty() && !copy.exists() {
+            identity::files::write_private(&copy, &bytes)?;
+        }
+        identity::files::write_private(path, after.to_yaml().as_bytes())?;
+    }
+    Ok(outcome)
+}
+
 impl Account {
     /// The path of its kubeconfig.
     pub fn path(&self) -> PathBuf {

@@ -1,4 +1,4 @@
-//! Adds a member's entries to a kubeconfig that may hold other clusters, and removes them again. Pure.
+//! Adds the entries of a member or a login to a kubeconfig that may hold other clusters, and removes them again. Pure.
 //!
 //! The document is kept as a JSON value, so that fields which Barque does not know survive. Comments do not, as with
 //! `kubectl config`.
@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 const SECTIONS: [&str; 3] = ["clusters", "contexts", "users"];
 /// Prefix of the names of a member's user and cluster entries. The cluster's id follows.
 const PREFIX: &str = "barque-member-";
+/// The same for a login.
+const LOGIN_PREFIX: &str = "barque-login-";
 
 /// The entries of a member.
 #[derive(Debug, Clone)]
@@ -70,14 +72,33 @@ impl Document {
     /// Adds or renews the entries. The first time, their context becomes the current one. Contexts that the user has made
     /// for them, and namespaces that the user has chosen, stay.
     pub fn add(&mut self, entries: &Entries) -> Added {
-        let (is_renewal, user) = (self.has(&entries.id), format!("{PREFIX}{}", entries.id));
+        self.add_as(format!("{PREFIX}{}", entries.id), entries, self.has(&entries.id))
+    }
+
+    /// As [`Self::add`] for a login, which always becomes the current context. `namespace` is for contexts without one.
+    pub fn add_login(&mut self, entries: &Entries, namespace: Option<&str>) -> Added {
+        let user = format!("{LOGIN_PREFIX}{}", entries.id);
+        let added = self.add_as(user.clone(), entries, false);
+        for entry in self.section("clusters").iter_mut().filter(|entry| is_own(&entry["name"], &user)) {
+            // Every master's certificate has this name, but perhaps not that of the URL.
+            entry["cluster"]["tls-server-name"] = json!("kubernetes");
+        }
+        for entry in self.section("contexts").iter_mut().filter(|entry| entry["context"]["user"] == user) {
+            if namespace.is_some() && entry["context"]["namespace"].is_null() {
+                entry["context"]["namespace"] = json!(namespace);
+            }
+        }
+        added
+    }
+
+    fn add_as(&mut self, user: String, entries: &Entries, is_renewal: bool) -> Added {
         let numbered = |stem: &str, index: usize| match index {
             0 => stem.to_owned(),
             _ => format!("{stem}-{}", index + 1),
         };
         let clusters: Vec<String> = (0..entries.servers.len()).map(|index| numbered(&user, index)).collect();
-        let is_surplus = |name: &Value| is_own(name, &entries.id) && clusters.iter().all(|cluster| name != cluster);
-        self.section("clusters").retain(|entry| !is_own(&entry["name"], &entries.id));
+        let is_surplus = |name: &Value| is_own(name, &user) && clusters.iter().all(|cluster| name != cluster);
+        self.section("clusters").retain(|entry| !is_own(&entry["name"], &user));
         self.section("contexts").retain(|entry| !is_surplus(&entry["context"]["cluster"]));
         self.section("users").retain(|entry| entry["name"] != user);
         self.section("users").push(json!({"name": user, "user": entries.user}));
@@ -106,10 +127,11 @@ impl Document {
 
     /// Removes the entries of a member of this cluster, and the contexts that refer to them.
     pub fn remove(&mut self, id: &str) {
+        let user = &format!("{PREFIX}{id}");
         for section in ["clusters", "users"] {
-            self.section(section).retain(|entry| !is_own(&entry["name"], id));
+            self.section(section).retain(|entry| !is_own(&entry["name"], user));
         }
-        let refers = |entry: &Value| ["cluster", "user"].iter().any(|field| is_own(&entry["context"][field], id));
+        let refers = |entry: &Value| ["cluster", "user"].iter().any(|field| is_own(&entry["context"][field], user));
         let current = self.current().unwrap_or_default();
         if self.entries("contexts").iter().any(|entry| refers(entry) && entry["name"] == current) {
             self.0["current-context"] = json!("");
@@ -151,8 +173,8 @@ impl Document {
     }
 }
 
-fn is_own(name: &Value, id: &str) -> bool {
-    let rest = name.as_str().and_then(|name| name.strip_prefix(PREFIX)?.strip_prefix(id));
+fn is_own(name: &Value, user: &str) -> bool {
+    let rest = name.as_str().and_then(|name| name.strip_prefix(user));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 

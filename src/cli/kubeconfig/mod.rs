@@ -141,7 +141,11 @@ fn defaults() -> Vec<PathBuf> {
 }
 
 /// The first of `defaults` that is there counts if nothing is named.
-fn places_of(flag: Option<PathBuf>, variable: Option<&OsStr>, defaults: impl FnOnce() -> Vec<PathBuf>) -> Vec<PathBuf> {
+pub fn places_of(
+    flag: Option<PathBuf>,
+    variable: Option<&OsStr>,
+    defaults: impl FnOnce() -> Vec<PathBuf>,
+) -> Vec<PathBuf> {
     let named = variable.into_iter().flat_map(std::env::split_paths).filter(|path| !path.as_os_str().is_empty());
     let places: Vec<PathBuf> = flag.map_or_else(|| named.collect(), |flag| vec![flag]);
     if !places.is_empty() {

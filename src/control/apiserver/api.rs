@@ -14,6 +14,7 @@ use crate::access::authorization::Authorizer;
 use crate::access::backlog::Backlog;
 use crate::access::id_tokens::IdTokens;
 use crate::access::limiter::{Limiter, Permit};
+use crate::access::rate_limit::{Rate, RateByAddress};
 use crate::access::revocation::Revocations;
 use crate::access::signing_keys::SigningKeys;
 use crate::cluster::Cluster;
@@ -29,6 +30,10 @@ use crate::verbs::paged_states::PagedStates;
 const JOINS_PER_SECOND: f64 = 10.0;
 const JOINS_BURST: f64 = 50.0;
 
+/// The same for logins from one address, which a whole office may share.
+const LOGINS_PER_SECOND: f64 = 5.0;
+const LOGINS_BURST: f64 = 50.0;
+const PENDING_LOGINS_MAX: usize = 64;
 /// Most concurrent heartbeats. They have a limit of their own: a busy API must not make nodes look dead.
 const HEARTBEATS_MAX: usize = 8192;
 /// Most concurrent heartbeats of one node.
@@ -71,7 +76,11 @@ pub struct Api {
     /// So have administrators, who have to get in when others overload the API.
     administrators: RequestLimits,
     heartbeats: Limiter,
-    joins: Mutex<TokenBucket>,
+    joins: Rate,
+    /// Limits the requests of logins.
+    pub logins: RateByAddress,
+    /// Limits those that wait for the identity provider, by address.
+    pub pending_logins: Limiter,
 }
 
 /// The limits of one group of callers.
@@ -142,7 +151,9 @@ impl Api {
             administrators: RequestLimits::new(&options),
             heartbeat_interval: store::HeartbeatInterval::default(),
             heartbeats: Limiter::new(HEARTBEATS_MAX).for_nodes(HEARTBEATS_PER_NODE_MAX),
-            joins: Mutex::new(TokenBucket { tokens: JOINS_BURST, at: Instant::now() }),
+            joins: Rate::new(JOINS_PER_SECOND, JOINS_BURST),
+            logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
+            pending_logins: Limiter::new(PENDING_LOGINS_MAX),
             options,
             cluster,
         })
@@ -215,20 +226,6 @@ impl Api {
     /// # Errors
     /// 429 when there were too many recently.
     pub fn limit_join(&self) -> Result<(), Status> {
-        let mut bucket = self.joins.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        let refilled = now.duration_since(bucket.at).as_secs_f64() * JOINS_PER_SECOND;
-        bucket.tokens = (bucket.tokens + refilled).min(JOINS_BURST);
-        bucket.at = now;
-        if bucket.tokens < 1.0 {
-            return Err(errors::too_many());
-        }
-        bucket.tokens -= 1.0;
-        Ok(())
+        self.joins.admit()
     }
-}
-
-struct TokenBucket {
-    tokens: f64,
-    at: Instant,
 }

@@ -117,6 +117,11 @@ pub trait Cluster: Send + Sync + 'static {
         None
     }
 
+    /// The cluster as kubeconfigs describe it.
+    fn info(&self) -> access_model::login::ClusterInfo {
+        Default::default()
+    }
+
     /// The names of the CAs whose client certificates this master accepts.
     fn client_issuers(&self) -> Vec<String> {
         Vec::new()

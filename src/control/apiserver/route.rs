@@ -62,6 +62,10 @@ pub enum AccessApi {
     Revocations,
     /// The settings for OIDC.
     Authentication,
+    /// Logins, which need no credential.
+    Login,
+    /// The caller's session.
+    Session,
 }
 
 /// One of Barque's own endpoints.
@@ -143,6 +147,8 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         access_model::api::ACCESS => return Ok(Route::Access(AccessApi::Inventory)),
         access_model::api::REVOCATIONS => return Ok(Route::Access(AccessApi::Revocations)),
         access_model::api::AUTHENTICATION => return Ok(Route::Access(AccessApi::Authentication)),
+        access_model::login::LOGIN => return Ok(Route::Access(AccessApi::Login)),
+        access_model::login::SESSION => return Ok(Route::Access(AccessApi::Session)),
         "/barque/v1/why" => return Ok(Route::Barque(BarqueApi::Why)),
         "/barque/v1/plan" => return Ok(Route::Barque(BarqueApi::Plan)),
         "/barque/v1/history" => return Ok(Route::Barque(BarqueApi::History)),

@@ -35,7 +35,7 @@ use crate::outbound::aggregation::request_info::RequestInfo;
 use crate::outbound::aggregation::{Delegate, metrics_api};
 use crate::proxy::aggregated;
 use crate::proxy::forward::ClientStream;
-use crate::route::{self, BarqueApi, Route};
+use crate::route::{self, AccessApi, BarqueApi, Route};
 use crate::subresource::{self, Subresource};
 use crate::verbs::{create, delete, get, list, patch, update, watch};
 use crate::{errors, metrics, resource_metrics, reviews};
@@ -161,6 +161,10 @@ async fn dispatch(
             let deadline = Instant::now() + api.options.request_deadline;
             audit.request_received(deadline).await?;
             return within(deadline, barque_api::join(&api, from, &parts.method, body)).await;
+        }
+        Ok(Route::Access(AccessApi::Login)) => {
+            let answering = barque_api::access::login::answer(&api, from.ip(), audit, &parts.method, body);
+            return within(Instant::now() + api.options.request_deadline, Box::pin(answering)).await;
         }
         _ => {}
     }

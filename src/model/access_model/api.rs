@@ -80,6 +80,8 @@ pub struct Revoked {
 pub enum Kind {
     /// A client certificate.
     Certificate,
+    /// A session.
+    Session,
     /// A token with which machines join.
     JoinToken,
     /// A bootstrap token of Kubernetes.

@@ -11,6 +11,37 @@ use crate::record::{Record, digest};
 pub struct Authentication {
     /// An AuthenticationConfiguration.
     pub configuration: Value,
+    /// The issuer at which people log in. The others, such as CI systems, get no sessions.
+    pub login: Option<Login>,
+}
+
+/// The settings for logins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Login {
+    /// The URL of a configured issuer.
+    pub issuer: String,
+    /// One of its audiences.
+    pub client_id: String,
+    /// The scopes beside `openid`; if empty, the usual ones that the provider offers.
+    pub scopes: Vec<String>,
+    /// The lifetime of a session.
+    pub session_seconds: u64,
+    /// Drawn by the master when issuer or client change, which ends all sessions.
+    #[serde(default)]
+    pub generation: String,
+}
+
+impl Login {
+    /// The Secret in `kube-system` with the keys `issuer`, `clientId` and `clientSecret`, for providers that need one.
+    pub const SECRET: &str = "barque-login-client";
+
+    /// The value of `scope` for a provider that lists these scopes.
+    pub fn scope(&self, supported: &[String]) -> String {
+        let usual = supported.iter().filter(|scope| ["profile", "email", "groups"].contains(&scope.as_str()));
+        let chosen: Vec<&String> = if self.scopes.is_empty() { usual.collect() } else { self.scopes.iter().collect() };
+        chosen.into_iter().filter(|scope| *scope != "openid").fold("openid".to_owned(), |all, scope| all + " " + scope)
+    }
 }
 
 impl Authentication {

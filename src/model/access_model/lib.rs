@@ -3,10 +3,13 @@
 pub mod api;
 mod authentication;
 mod certificate;
+pub mod login;
 mod record;
 mod revocation;
+mod session;
 
-pub use authentication::{Authentication, IdToken, IssuerDocuments};
+pub use authentication::{Authentication, IdToken, IssuerDocuments, Login};
 pub use certificate::{Certificate, KnownCertificate};
 pub use record::{Record, digest};
 pub use revocation::{MemberRevocations, Revocation};
+pub use session::{Session, Source};

@@ -279,6 +279,17 @@ impl Cluster for Serving {
         in_use.then(|| json!({"version": record.version(), "clients": clients.pem(), "serving": serving.pem()}))
     }
 
+    fn info(&self) -> access_model::login::ClusterInfo {
+        let floating =
+            registry::api_address(&self.store.shared()).map(|address| format!("https://{}", address.endpoint()));
+        access_model::login::ClusterInfo {
+            id: identity::epoch::founded_as(&self.id).to_owned(),
+            servers: floating.into_iter().chain(self.masters_known()).collect(),
+            authority: self.authority.serving().map(String::from).unwrap_or_default(),
+            ca_hash: format!("sha256:{}", self.authority.shown_hash().unwrap_or_default()),
+        }
+    }
+
     fn client_issuers(&self) -> Vec<String> {
         self.authority.clients().iter().flat_map(identity::client_certificate::issuers).collect()
     }

@@ -300,6 +300,14 @@ impl Authority {
         certify(&self.bundle().current.serving, request, subject)
     }
 
+    /// The hash of the `serving` authority that masters show, by which clients can pin it.
+    ///
+    /// # Errors
+    /// As [`peers`](Self::peers).
+    pub fn shown_hash(&self) -> Result<String, Error> {
+        joined([&self.bundle().shown().serving].into_iter())?.hash()
+    }
+
     /// The authorities of front proxies, for aggregated API servers.
     ///
     /// # Errors

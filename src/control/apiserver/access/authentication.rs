@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use access_model::Certificate;
+use access_model::{Certificate, Session};
 use base::LogLimit;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,7 +18,7 @@ use identity::{BootstrapToken, Caller, token};
 use jiff::{SignedDuration, Timestamp};
 use objects::records::removed_masters;
 use objects::{Key, Status, time};
-use registry::access::Proof;
+use registry::access::{Proof, SESSION_ENDED, records};
 use state::{State, Stored};
 use store::Store;
 use tokio::time::Instant;
@@ -197,6 +197,12 @@ impl Authenticator {
         deadline: Instant,
     ) -> Result<Authenticated, Rejection> {
         let (text, now, state) = (bearer.0.as_str(), base::clock::now(), self.store.shared());
+        if let Some(id) = Session::id_of(text) {
+            return match records::get(&state, &id) {
+                Some(session) => of_session(&state, session, audiences),
+                None => Box::pin(self.new_session(&id, audiences, deadline)).await,
+            };
+        }
         if let Some(token) = BootstrapToken::parse(text) {
             return bootstrap(&state, &token, audiences, now);
         }
@@ -225,6 +231,14 @@ impl Authenticator {
         Ok(Authenticated { caller: claims.caller(), audiences, proof: None })
     }
 
+    /// Looks for a session that another master may just have made. Concurrent requests share one read index.
+    async fn new_session(&self, id: &str, audiences: &[&str], deadline: Instant) -> Result<Authenticated, Rejection> {
+        let unavailable = |error| Rejection::Unavailable(errors::read(error, &"sessions".into()));
+        let state = self.store.fresh(deadline).await.map_err(unavailable)?;
+        let ended = || Rejection::Refused(Refused { reason: SESSION_ENDED.to_owned(), is_genuine: true });
+        of_session(&state, records::get(&state, id).ok_or_else(ended)?, audiences)
+    }
+
     /// Authenticates a token that the cluster has not signed. `otherwise` is the result unless it may be an ID token.
     async fn id_token(&self, text: &str, audiences: &[&str], otherwise: Rejection) -> Result<Authenticated, Rejection> {
         let is_on = registry::access::authentication(&self.store.shared()).is_some();
@@ -236,6 +250,12 @@ impl Authenticator {
         let verified = self.id_tokens.verify(text, &token).await.map_err(Rejection::Refused)?;
         person(&self.store.shared(), verified.caller.clone(), Proof::IdToken(Arc::clone(&verified.token)), audiences)
     }
+}
+
+fn of_session(state: &State, session: Arc<Session>, audiences: &[&str]) -> Result<Authenticated, Rejection> {
+    let Session { user, uid, groups, extra, .. } = &*session;
+    let caller = Caller { user: user.clone(), uid: uid.clone(), groups: groups.clone(), extra: extra.clone() };
+    person(state, caller, Proof::Session(session), audiences)
 }
 
 /// Accepts a person's valid token, unless it is revoked. As upstream, it is for the API alone.

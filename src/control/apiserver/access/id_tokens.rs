@@ -22,6 +22,8 @@ const CACHED_BYTES_MAX: usize = 8 << 20;
 pub struct Verified {
     pub caller: Caller,
     pub token: Arc<IdToken>,
+    pub audiences: Vec<String>,
+    pub nonce: Option<String>,
     /// The records by which it was verified.
     basis: [Precondition; 2],
 }
@@ -106,6 +108,8 @@ fn judge(state: &State, token: &Token) -> Result<Verified, Refusal> {
     Ok(Verified {
         caller: Caller { uid, extra: identity.extra, ..Caller::authenticated(identity.user, identity.groups) },
         token: Arc::new(token),
+        audiences: identity.audiences,
+        nonce: identity.nonce,
         basis: [
             records::unchanged::<Authentication>(state, Authentication::NAME),
             records::unchanged::<IssuerDocuments>(state, &digest(url)),

@@ -12,6 +12,7 @@ pub mod issuers;
 pub mod limiter;
 mod node_access;
 pub mod pacer;
+pub mod rate_limit;
 pub mod revocation;
 mod roles;
 pub mod signing_keys;

@@ -7,14 +7,14 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use access_model::{Authentication, MemberRevocations, Record, Revocation, digest};
+use access_model::{Authentication, MemberRevocations, Record, Revocation, Session, digest};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
 use objects::Resource;
-use objects::records::removed_masters;
+use objects::records::{authorities, removed_masters};
 use registry::access::{Proof, member_revocations, records};
 use state::{Revision, State};
 use store::Store;
@@ -44,8 +44,10 @@ impl Revocations {
 
     /// Wakes streams whenever their credentials may have been revoked. Never returns.
     pub async fn run(&self) {
-        let resources = [Revocation::RESOURCE.into(), Authentication::RESOURCE.into(), removed_masters::resource()];
-        join_all(resources.map(|resource| self.follow(resource))).await;
+        let own = [Revocation::RESOURCE, Authentication::RESOURCE, Session::RESOURCE].map(Resource::from);
+        let resources = own.into_iter().chain([removed_masters::resource(), authorities::record_key().resource]);
+        let following: Vec<_> = resources.map(|resource| self.follow(resource)).collect();
+        join_all(following).await;
     }
 
     async fn follow(&self, resource: Resource) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use access_model::{KnownCertificate, Record, Revocation};
+use access_model::{KnownCertificate, Record, Revocation, Session};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use objects::{Key, Resource};
@@ -40,7 +40,7 @@ impl Controller for ExpiredRecords {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        [KnownCertificate::RESOURCE, Revocation::RESOURCE].map(Resource::from).into()
+        [KnownCertificate::RESOURCE, Revocation::RESOURCE, Session::RESOURCE].map(Resource::from).into()
     }
 
     fn all_keys(&self, state: &State) -> Vec<Key> {

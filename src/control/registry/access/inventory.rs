@@ -1,7 +1,7 @@
 //! The list of valid credentials, and the roles of their users.
 
 use access_model::api::{Credential, Kind, Roles};
-use access_model::{Certificate, KnownCertificate};
+use access_model::{Certificate, KnownCertificate, Session};
 use identity::{JoinTokenRecord, bootstrap, names, token};
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{RoleRef, Subject};
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use state::{State, Stored};
 
 use super::records;
-use super::validity::check_certificate;
+use super::validity::{check_certificate, check_session};
 
 /// The valid credentials of one user, or of all. `issuers` are the names of the CAs that masters trust.
 pub fn credentials(state: &State, user: Option<&str>, issuers: &[String], now: Timestamp) -> Vec<Credential> {
@@ -21,6 +21,10 @@ pub fn credentials(state: &State, user: Option<&str>, issuers: &[String], now: T
             let (kind, from) = (Kind::Certificate, known.first_used_from);
             found.push(Credential { user, kind, expires: Some(expires), id, groups, from });
         }
+    }
+    for session in select::<Session>(state, user).into_iter().filter(|session| check_session(state, session).is_ok()) {
+        let Session { id, user, groups, from, expires, .. } = Session::clone(&session);
+        found.push(Credential { user, kind: Kind::Session, expires: Some(expires), id, groups, from });
     }
     if user.is_none() {
         found.extend(state.list_in(&"secrets".into(), token::NAMESPACE).filter_map(|secret| token_in(secret)));

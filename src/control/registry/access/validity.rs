@@ -2,14 +2,19 @@
 
 use std::sync::Arc;
 
-use access_model::{Authentication, Certificate, IdToken, KnownCertificate, MemberRevocations, Revocation};
+use access_model::{
+    Authentication, Certificate, IdToken, KnownCertificate, MemberRevocations, Revocation, Session, Source,
+};
 use identity::names;
 use jiff::Timestamp;
 use objects::Key;
-use objects::records::removed_masters;
+use objects::records::{authorities, removed_masters};
 use state::State;
 
 use super::records;
+
+/// What the holder of a session without a record is told.
+pub const SESSION_ENDED: &str = "the session has ended or was revoked; log in again";
 
 /// The revocable credential with which a caller has authenticated.
 #[derive(Debug, Clone)]
@@ -18,6 +23,8 @@ pub enum Proof {
     Certificate(Arc<Certificate>),
     /// An ID token of an OIDC issuer.
     IdToken(Arc<IdToken>),
+    /// The token of a session.
+    Session(Arc<Session>),
 }
 
 impl Proof {
@@ -26,6 +33,7 @@ impl Proof {
         match self {
             Self::Certificate(certificate) => &certificate.user,
             Self::IdToken(token) => &token.user,
+            Self::Session(session) => &session.user,
         }
     }
 
@@ -34,6 +42,7 @@ impl Proof {
         match self {
             Self::Certificate(certificate) => certificate.serial == id,
             Self::IdToken(_) => false,
+            Self::Session(session) => session.id == id,
         }
     }
 
@@ -45,6 +54,7 @@ impl Proof {
         match self {
             Self::Certificate(certificate) => check_certificate(state, certificate),
             Self::IdToken(token) => check_id_token(state, token),
+            Self::Session(session) => check_session(state, session),
         }
     }
 }
@@ -72,6 +82,30 @@ fn check_id_token(state: &State, IdToken { user, issuer, issued, .. }: &IdToken)
     match covering(state, user, *issued, || None) {
         Some(revocation) => Err(format!("the tokens of {user} were revoked at {:.0}; get a new one", revocation.at)),
         None => Ok(()),
+    }
+}
+
+pub(super) fn check_session(state: &State, session: &Session) -> Result<(), String> {
+    let stored = state.get(&records::key::<Session>(&session.id)).ok_or(SESSION_ENDED)?;
+    if base::clock::now() >= session.expires {
+        return Err(format!("the session expired at {:.0}; log in again", session.expires));
+    }
+    // A session has a record from its start, so no clock is needed.
+    if let Some(revocation) = covering(state, &session.user, Timestamp::MAX, || Some(stored.key.clone())) {
+        return Err(format!("the sessions of {} were revoked at {:.0}; log in again", session.user, revocation.at));
+    }
+    if state.get(&authorities::record_key()).is_some_and(|replaced| replaced.revision > stored.revision) {
+        return Err("the cluster's keys were replaced; log in again".to_owned());
+    }
+    check_source(state, &session.source)
+}
+
+fn check_source(state: &State, source: &Source) -> Result<(), String> {
+    match source {
+        Source::Login { generation, .. } => match authentication(state).as_ref().and_then(|it| it.login.as_ref()) {
+            Some(login) if login.generation == *generation => Ok(()),
+            _ => Err("the session has ended, because its identity provider was removed from the cluster".to_owned()),
+        },
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use access_model::api::{AuthenticationStatus, Configure};
-use access_model::{Authentication, IssuerDocuments, Record};
+use access_model::{Authentication, IssuerDocuments, Login, Record};
 use futures::future::join_all;
 use identity::service_account::ISSUER;
 use objects::Status;
@@ -16,6 +16,8 @@ use crate::api::Api;
 use crate::context::RequestContext;
 use crate::outbound::provider;
 
+const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 10..=30 * 24 * 3600;
+
 pub async fn show(context: &RequestContext) -> Result<AuthenticationStatus, Status> {
     authorize_path(context).await?;
     let settings = authentication(&latest(&context.api).await?).map(Arc::unwrap_or_clone);
@@ -24,13 +26,16 @@ pub async fn show(context: &RequestContext) -> Result<AuthenticationStatus, Stat
 
 pub async fn replace(context: &RequestContext, request: Configure) -> Result<AuthenticationStatus, Status> {
     authorize_settings(context).await?;
-    let (Configure { settings, force, dry_run }, api) = (request, &context.api);
+    let (Configure { mut settings, force, dry_run }, api) = (request, &context.api);
     let state = latest(api).await?;
     let former = authentication(&state);
     let documents = match &settings {
         Some(settings) => discover(api, settings, former.as_deref()).await?,
         None => Vec::new(),
     };
+    if let Some(settings) = &mut settings {
+        complete_login(settings, former.as_deref(), &documents)?;
+    }
     if !force && context.proof.as_ref().is_some_and(|own| endangers(own, former.as_deref(), settings.as_ref())) {
         return Err(conflict(
             "this changes the issuer that you have logged in with, and may lock you out. Use an administrator's \
@@ -85,11 +90,43 @@ async fn discover(
     Ok(fetched)
 }
 
+/// Checks the settings for logins, and sets their generation.
+fn complete_login(
+    settings: &mut Authentication,
+    former: Option<&Authentication>,
+    fetched: &[IssuerDocuments],
+) -> Result<(), Status> {
+    let Some(mut login) = settings.login.take() else { return Ok(()) };
+    let Login { issuer, client_id, .. } = &login;
+    let audiences = settings.issuer(issuer).and_then(|entry| entry["issuer"]["audiences"].as_array());
+    if audiences.is_none_or(|audiences| audiences.iter().all(|audience| audience != client_id)) {
+        return Err(Status::bad_request(format!("the login needs the issuer {issuer} with the audience {client_id}")));
+    }
+    let lacks_flow = |it: &IssuerDocuments| {
+        ["authorization_endpoint", "token_endpoint"].iter().any(|key| it.discovery[key].is_null())
+    };
+    if fetched.iter().any(|documents| documents.issuer == *issuer && lacks_flow(documents)) {
+        return Err(Status::bad_request(format!(
+            "{issuer} offers no login. For the tokens of a CI system, use `barque auth apply` without --login-client"
+        )));
+    }
+    if !SESSION_SECONDS.contains(&login.session_seconds) {
+        return Err(Status::bad_request("the lifetime of sessions must be between 10s and 30d"));
+    }
+    let same = former.and_then(|it| it.login.as_ref()).filter(|it| (&it.issuer, &it.client_id) == (issuer, client_id));
+    login.generation = same.map_or_else(base::random::uid, |same| same.generation.clone());
+    settings.login = Some(login);
+    Ok(())
+}
+
 /// Whether the change may keep the holder of this credential from getting in again.
 fn endangers(own: &Proof, before: Option<&Authentication>, after: Option<&Authentication>) -> bool {
     let differs = |url: &str| before.and_then(|it| it.issuer(url)) != after.and_then(|it| it.issuer(url));
     match own {
         Proof::Certificate(_) => false,
         Proof::IdToken(token) => differs(&token.issuer),
+        Proof::Session(_) => before
+            .and_then(|it| it.login.as_ref())
+            .is_some_and(|login| differs(&login.issuer) || after.and_then(|it| it.login.as_ref()) != Some(login)),
     }
 }

@@ -2,8 +2,11 @@
 
 mod configure;
 mod inventory;
+pub mod login;
+mod oauth;
 mod request;
 mod revoke;
+mod sessions;
 
 use http::Method;
 use objects::Status;
@@ -25,6 +28,8 @@ pub async fn answer(context: &RequestContext, which: AccessApi, body: Incoming) 
         (AccessApi::Authentication, &Method::POST) => {
             json!(configure::replace(context, decode(context, body).await?).await?)
         }
+        (AccessApi::Session, &Method::GET) => json!(sessions::profile(&context.api, &context.caller)),
+        (AccessApi::Session, &Method::DELETE) => json!({"ended": sessions::end(context).await?}),
         _ => return Err(errors::method_not_allowed()),
     };
     Ok(reply::value(200, &value))

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use access_model::api::{Revoke, Revoked, Target};
-use access_model::{Certificate, KnownCertificate, Revocation};
+use access_model::{Certificate, KnownCertificate, Revocation, Session};
 use identity::lifetimes::LEAF_LIFE;
 use identity::names;
 use objects::Status;
 use registry::access::{Proof, inventory, records, revocation_of};
-use state::State;
+use state::{Change, State};
 
 use super::request::{authorize_path, commit, conflict, latest};
 use crate::context::{RequestContext, for_log};
@@ -23,12 +23,14 @@ const MARGIN: Duration = Duration::from_hours(48);
 enum Found {
     User(String),
     Certificate(Certificate),
+    Session(std::sync::Arc<Session>),
 }
 
 impl Found {
     fn user(&self) -> &str {
         match self {
             Self::User(user) | Self::Certificate(Certificate { user, .. }) => user,
+            Self::Session(session) => &session.user,
         }
     }
 
@@ -36,6 +38,7 @@ impl Found {
         match self {
             Self::User(_) => None,
             Self::Certificate(certificate) => Some(&certificate.serial),
+            Self::Session(session) => Some(&session.id),
         }
     }
 
@@ -84,6 +87,7 @@ pub async fn revoke(context: &RequestContext, request: Revoke) -> Result<Revoked
             records::put(&revocation(now.max(earliest), last_expiry))?
         }
         Found::Certificate(certificate) => records::put(&revocation(now, certificate.expires))?,
+        Found::Session(session) => Change::Delete { key: records::key::<Session>(&session.id) },
     };
     let unchanged = is_departure.then(|| records::unchanged::<Revocation>(&state, &Revocation::name_of(&user, None)));
     context.annotate("access.barque/revoked", for_log(&format!("{user} {}", id.unwrap_or("(all credentials)"))));
@@ -114,7 +118,8 @@ fn find(state: &State, target: Target, issuers: &[String]) -> Result<Found, Stat
         return Err(Status::bad_request(format!("an ID has at least {ID_DIGITS_MIN} hex digits: see `barque access`")));
     }
     let certificates = records::list::<KnownCertificate>(state, &id).into_iter();
-    let mut matches = certificates.map(|known| Found::Certificate(known.certificate.clone()));
+    let sessions = records::list(state, &id).into_iter().map(Found::Session);
+    let mut matches = certificates.map(|known| Found::Certificate(known.certificate.clone())).chain(sessions);
     match (matches.next(), matches.next()) {
         (Some(found), None) => Ok(found),
         (None, _) => Err(Status::new(404, "NotFound", format!("no credential has the ID {id}: see `barque access`"))),

@@ -1,0 +1,151 @@
+//! `barque login` and `barque logout`.
+
+mod browser;
+mod cache;
+mod device;
+pub mod entries;
+
+use std::io::IsTerminal;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use access_model::login::{LOGIN, Outcome, Profile, Provider, SESSION};
+use client::{Address, Call, Client, Endpoints, Kubeconfig, Token, TokenSource};
+use explain::text::printable;
+use http::Method;
+use identity::tls;
+use serde_json::json;
+
+use super::args::{self, LoginArgs, LogoutArgs};
+use super::request::{self, minute};
+use crate::Error;
+use crate::kubeconfig::home;
+use cache::{Cache, Cached};
+
+/// How long a person may take.
+const LOGIN_DEADLINE: Duration = Duration::from_mins(10);
+/// How long kubectl waits to learn whether its session was revoked.
+const CHECK_DEADLINE: Duration = Duration::from_secs(1);
+/// A session that ends sooner is not handed out.
+const REMAINDER_MIN: Duration = Duration::from_secs(5);
+
+/// Logs in and writes the kubeconfig, or acts as its credential plugin.
+pub async fn run(args: LoginArgs) -> Result<(), Error> {
+    let given = args.servers.iter().map(|server| server.parse()).collect::<Result<Vec<Address>, _>>()?;
+    let hash = match args.ca_hash {
+        Some(hash) => hash,
+        None => confirm_hash(&given).await?,
+    };
+    let (client, cache) = (Client::new(Endpoints::in_order(given)?, tls::pinned_client(&hash)?), Cache::lock(&hash)?);
+    if args.exec_credential {
+        return print_credential(&client, &cache, args.device).await;
+    }
+    let path = kubeconfigs(args.kubeconfig).into_iter().next().unwrap_or_default();
+    // A file that cannot be edited is found before the person logs in.
+    home::edit_own(&path, |_| ())?;
+    let session = log_in(&client, &cache, args.device).await?;
+    let profile: Profile = request::send(&as_session(&client, &session.token)?, Call::get(SESSION)).await?;
+    // The one that has just answered comes first.
+    let reached = client.endpoints().candidates().iter().map(Address::to_string).collect();
+    let servers = entries::servers(&profile, reached);
+    let user = entries::plugin(&servers, &hash, args.device);
+    let added = home::edit_own(&path, |document| entries::add(document, &profile, servers, user))?;
+    println!("Logged in as {} until {} UTC.", printable(&profile.user), minute(session.expires));
+    if !profile.groups.is_empty() {
+        println!("Groups: {}", printable(&profile.groups.join(", ")));
+    }
+    let former = added.replaced_current.map(|former| format!("; it was {former}")).unwrap_or_default();
+    println!("The current context of {} is {}{former}.", path.display(), added.context);
+    if profile.roles.is_empty() {
+        println!(
+            "\nYou have no role yet. Ask an administrator for one, such as:\n  {}",
+            printable(&profile.binding_command())
+        );
+    }
+    Ok(())
+}
+
+/// Ends the session of the current context. The kubeconfig stays, and logs in again when it is used.
+pub async fn log_out(args: LogoutArgs) -> Result<(), Error> {
+    let file = Kubeconfig::load_merged(&kubeconfigs(args.kubeconfig))?;
+    let (client, mut was_logged_in) = (Client::new(file.endpoints()?, tls::api_client(&file.trust, None)?), false);
+    for hash in file.trust.hashes()? {
+        let cache = Cache::lock(&hash)?;
+        let Some(session) = cache.read() else { continue };
+        match as_session(&client, &session.token)?.json(Call::new(Method::DELETE, SESSION).repeatable()).await {
+            Err(error) if error.code() != Some(401) => return Err(error.into()),
+            _ => cache.remove()?,
+        }
+        was_logged_in = true;
+    }
+    println!("{}", if was_logged_in { "Logged out." } else { "You are not logged in to this cluster." });
+    Ok(())
+}
+
+/// A client that sends a session's token.
+pub fn as_session(client: &Client, token: &str) -> Result<Client, Error> {
+    Ok(client.with_token(Some(Token::obtain(TokenSource::Fixed(token.to_owned()))?.0)))
+}
+
+/// The files that kubectl reads.
+fn kubeconfigs(flag: Option<PathBuf>) -> Vec<PathBuf> {
+    let default = || vec![std::env::home_dir().unwrap_or_default().join(".kube/config")];
+    crate::kubeconfig::places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), default)
+}
+
+/// Asks the person whether to trust the CA that the server names. The server must prove it afterwards.
+async fn confirm_hash(servers: &[Address]) -> Result<String, Error> {
+    let stranger = Client::new(Endpoints::in_order(servers.to_vec())?, tls::insecure_client()?);
+    let named = args::ca_hash(&provider(&stranger).await?.ca_hash);
+    let hash = named.map_err(|_| Error::Access("this server is not a master of Barque: check the URL".into()))?;
+    let facts = format!("The server's CA has the hash sha256:{hash}. Compare it with that of `barque auth show`");
+    if !std::io::stdin().is_terminal() {
+        return Err(Error::Usage(format!("--ca-hash is needed without a terminal. {facts}")));
+    }
+    eprint!("{facts}.\nIs it the same? [y/N] ");
+    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default().to_lowercase();
+    if ["y", "yes"].contains(&answer.trim()) { Ok(hash) } else { Err(Error::Access("the CA was not confirmed".into())) }
+}
+
+async fn provider(client: &Client) -> Result<Provider, Error> {
+    request::send(client, Call::get(LOGIN)).await.map_err(|error| match error {
+        Error::Client(error) if error.code() == Some(401) => {
+            Error::Access("this server has no login: it runs an earlier release, or is not a master of Barque".into())
+        }
+        error => error,
+    })
+}
+
+async fn log_in(client: &Client, cache: &Cache, by_device: bool) -> Result<Cached, Error> {
+    let provider = provider(client).await?;
+    let flow = async { if by_device { device::run(client).await } else { browser::run(client, &provider).await } };
+    let late = |_| Error::Access("the login was not completed within ten minutes: try again".into());
+    let Outcome::Session { token, expires } =
+        tokio::time::timeout(LOGIN_DEADLINE, Box::pin(flow)).await.map_err(late)??
+    else {
+        return Err(Error::Access("the master has begun no session: try again".into()));
+    };
+    let session = Cached { token, expires };
+    cache.write(&session)?;
+    Ok(session)
+}
+
+/// Prints an ExecCredential. The master decides whether the session lasts; without an answer, this computer's clock does.
+async fn print_credential(client: &Client, cache: &Cache, by_device: bool) -> Result<(), Error> {
+    let mut usable = cache.read();
+    if let Some(Cached { token, expires }) = &usable {
+        let has_ended = match as_session(client, token)?.request(Call::get("/api").deadline(CHECK_DEADLINE)).await {
+            Ok(response) => response.status == 401,
+            Err(_) => *expires < base::clock::now(),
+        };
+        let is_ending = expires.duration_since(base::clock::now()).unsigned_abs() < REMAINDER_MIN;
+        usable.take_if(|_| has_ended || is_ending);
+    }
+    let Cached { token, expires } = match usable {
+        Some(session) => session,
+        None => log_in(client, cache, by_device).await?,
+    };
+    let status = json!({"token": token, "expirationTimestamp": objects::time::format(expires)});
+    println!("{}", json!({"apiVersion": entries::PLUGIN_VERSION, "kind": "ExecCredential", "status": status}));
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Logins: a master redeems a client's code at the identity provider, and begins a session.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use access_model::login::{Grant, LOOPBACK_PORTS, Outcome, Provider, loopback_uri};
+use access_model::{Session, Source, digest};
+use http::Method;
+use objects::Status;
+use registry::access::{Proof, records};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::oauth::OAuthClient;
+use super::request::{latest, provider_failed};
+use super::sessions;
+use crate::access::audit::AuditContext;
+use crate::access::id_tokens::Verified;
+use crate::api::Api;
+use crate::context::for_log;
+use crate::errors::{self, unauthorized};
+use crate::http::body::{self, Incoming};
+use crate::http::reply::{self, Response};
+
+const BODY_BYTES_MAX: usize = 16 << 10;
+const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
+
+/// Answers a caller without a credential.
+pub async fn answer(
+    api: &Api,
+    from: IpAddr,
+    audit: &AuditContext,
+    method: &Method,
+    body: Incoming,
+) -> Result<Response, Status> {
+    let value = match *method {
+        Method::GET => json!(provider(api)?),
+        Method::POST => {
+            // The decoder's message could quote a secret.
+            let grant = serde_json::from_slice(&body::read(body, BODY_BYTES_MAX).await?);
+            json!(redeem(api, from, audit, grant.map_err(|_| Status::bad_request("invalid login request"))?).await?)
+        }
+        _ => return Err(errors::method_not_allowed()),
+    };
+    Ok(reply::value(200, &value))
+}
+
+pub(super) fn provider(api: &Api) -> Result<Provider, Status> {
+    let client = OAuthClient::of(&api.store.shared())?;
+    Ok(Provider {
+        scope: client.scope(),
+        issuer: client.login.issuer,
+        endpoint: client.discovery.authorization_endpoint.unwrap_or_default(),
+        client_id: client.login.client_id,
+        ca_hash: api.cluster.info().ca_hash,
+    })
+}
+
+pub(super) async fn redeem(api: &Api, from: IpAddr, audit: &AuditContext, grant: Grant) -> Result<Outcome, Status> {
+    let from = from.to_canonical();
+    api.logins.admit(from)?;
+    let _permit = api.pending_logins.try_acquire(&from.to_string()).ok_or_else(errors::too_many)?;
+    audit.request_received(Instant::now() + store::DEADLINE).await?;
+    // Before the code is used up.
+    let state = latest(api).await?;
+    let (code, nonce, fields) = match &grant {
+        Grant::NewDevice => return new_device(api, &OAuthClient::of(&state)?).await,
+        Grant::Device(code) => (code, None, vec![("grant_type", DEVICE_GRANT), ("device_code", code)]),
+        Grant::Code { code, verifier, redirect_uri } => {
+            if !LOOPBACK_PORTS.map(loopback_uri).contains(redirect_uri) {
+                return Err(Status::bad_request("the redirect URI does not belong to this cluster"));
+            }
+            let fields = vec![
+                ("grant_type", "authorization_code"),
+                ("code", code),
+                ("code_verifier", &verifier.0),
+                ("redirect_uri", redirect_uri),
+            ];
+            (code, Some(verifier.nonce()), fields)
+        }
+    };
+    let client = OAuthClient::of(&state)?;
+    let answer = client.post(api, client.discovery.token_endpoint.as_deref(), &fields).await?;
+    let verified = match answer["error"].as_str() {
+        Some("authorization_pending") => return Ok(Outcome::Pending),
+        Some("slow_down") => return Ok(Outcome::SlowDown),
+        Some(_) => return Err(refusal(&answer, code)),
+        None => verify(api, &client, &answer, nonce).await?,
+    };
+    let (state, caller) = (api.store.shared(), verified.caller.clone());
+    Proof::IdToken(Arc::clone(&verified.token)).check(&state).map_err(unauthorized)?;
+    let source = Source::Login { generation: client.login.generation, code: digest(code) };
+    if records::of_user::<Session>(&state, &caller.user).iter().any(|other| other.source == source) {
+        return Err(unauthorized("this code was already used; log in again"));
+    }
+    let expires = base::clock::now() + Duration::from_secs(client.login.session_seconds);
+    sessions::begin(api, audit, &state, sessions::new(caller, source, Some(from), expires), Vec::new()).await
+}
+
+async fn new_device(api: &Api, client: &OAuthClient) -> Result<Outcome, Status> {
+    let endpoint = client.discovery.device_authorization_endpoint.as_deref();
+    let answer = client.post(api, endpoint, &[("scope", &client.scope())]).await?;
+    if answer["error"].is_string() {
+        return Err(refusal(&answer, ""));
+    }
+    let invalid =
+        |_| provider_failed("the identity provider has sent no valid device code: try without --device".into());
+    serde_json::from_value(answer).map(Outcome::Device).map_err(invalid)
+}
+
+/// Verifies the ID token in the provider's answer.
+async fn verify(
+    api: &Api,
+    client: &OAuthClient,
+    answer: &Value,
+    nonce: Option<String>,
+) -> Result<Arc<Verified>, Status> {
+    let missing = || provider_failed("the identity provider has sent no ID token: allow the scope openid there".into());
+    let text = answer["id_token"].as_str().ok_or_else(missing)?;
+    let token = oidc::Token::decode(text).map_err(unauthorized)?;
+    let verified = api.authenticator.id_tokens.verify(text, &token).await.map_err(|it| unauthorized(it.reason))?;
+    if verified.token.issuer != client.login.issuer || !verified.audiences.contains(&client.login.client_id) {
+        return Err(unauthorized("the ID token is for another issuer or client than the cluster's login"));
+    }
+    if nonce.is_some() && verified.nonce != nonce {
+        return Err(unauthorized("the ID token has the nonce of another login; log in again"));
+    }
+    Ok(verified)
+}
+
+/// The provider's refusal with a remedy. Some providers quote the code.
+fn refusal(answer: &Value, code: &str) -> Status {
+    let [error, description] = ["error", "error_description"].map(|name| answer[name].as_str().unwrap_or_default());
+    let remedy = match error {
+        "invalid_client" | "unauthorized_client" => {
+            "an administrator must check the client's ID, its secret and the flows that it may use"
+        }
+        "invalid_scope" => "an administrator must correct `barque auth oidc --scope`",
+        _ => "a code works only once and for a short time, so log in again",
+    };
+    let reason = format!("{error} {description}");
+    let reason = for_log(if code.is_empty() { reason } else { reason.replace(code, "[code]") }.trim_end());
+    unauthorized(format!("the identity provider has refused the login ({reason}); {remedy}"))
+}

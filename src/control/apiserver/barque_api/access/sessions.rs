@@ -1,0 +1,74 @@
+//! Begins, describes and ends sessions.
+
+use std::net::IpAddr;
+
+use access_model::login::{Outcome, Profile};
+use access_model::{Revocation, Session, Source};
+use identity::{Caller, names};
+use jiff::Timestamp;
+use objects::Status;
+use registry::access::{Proof, inventory, records};
+use state::{Change, State};
+
+use super::request::{commit, conflict};
+use crate::access::audit::AuditContext;
+use crate::api::Api;
+use crate::context::RequestContext;
+
+/// Beyond this many sessions of one user, a login ends the oldest.
+const PER_USER_MAX: usize = 32;
+const SESSIONS_MAX: usize = 20_000;
+/// The attribute by which audit events name the session.
+const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+
+/// A session that has no record yet, and its token.
+pub fn new(caller: Caller, source: Source, from: Option<IpAddr>, expires: Timestamp) -> (Session, String) {
+    let ((token, id), Caller { user, uid, groups, mut extra }) = (Session::new_token(base::random::bytes()), caller);
+    extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("Session={id}")]);
+    (Session { id, user, uid, groups, extra, source, from, issued: base::clock::now(), expires }, token)
+}
+
+/// Stores a session together with `changes`, unless its user was revoked since `state`.
+pub async fn begin(
+    api: &Api,
+    audit: &AuditContext,
+    state: &State,
+    (session, token): (Session, String),
+    mut changes: Vec<Change>,
+) -> Result<Outcome, Status> {
+    let others = records::of_user::<Session>(state, &session.user);
+    match others.iter().min_by_key(|other| other.issued).filter(|_| others.len() >= PER_USER_MAX) {
+        Some(oldest) => changes.push(Change::Delete { key: records::key::<Session>(&oldest.id) }),
+        None if state.count(&records::key::<Session>("").resource) >= SESSIONS_MAX => {
+            return Err(conflict(
+                "the cluster has too many sessions: restrict who may log in, or shorten their lifetime",
+            ));
+        }
+        None => {}
+    }
+    changes.push(records::put(&session)?);
+    let not_revoked = records::unchanged::<Revocation>(state, &Revocation::name_of(&session.user, None));
+    commit(api, &session.user, vec![not_revoked], changes).await?;
+    let Session { id, user, uid, groups, extra, expires, .. } = session;
+    tracing::info!(user, session = id, "user logged in");
+    audit.set_user(&Caller { user, uid, groups, extra });
+    Ok(Outcome::Session { token, expires })
+}
+
+/// Ends the caller's session, and returns its ID.
+pub async fn end(context: &RequestContext) -> Result<String, Status> {
+    let Some(Proof::Session(session)) = &context.proof else {
+        return Err(Status::bad_request("this credential is not a session"));
+    };
+    let deletion = Change::Delete { key: records::key::<Session>(&session.id) };
+    commit(&context.api, &session.user, Vec::new(), vec![deletion]).await.map(|()| session.id.clone())
+}
+
+pub fn profile(api: &Api, Caller { user, groups, .. }: &Caller) -> Profile {
+    Profile {
+        user: user.clone(),
+        groups: groups.iter().filter(|group| *group != names::GROUP_AUTHENTICATED).cloned().collect(),
+        roles: inventory::roles(&api.store.shared()).of(user, groups),
+        cluster: api.cluster.info(),
+    }
+}

@@ -1,0 +1,216 @@
+//! The messages of a login. Those with secrets have no `Debug`.
+//!
+//! The client sends the person to the provider, and a master redeems the code. So clients need neither the provider's CA nor
+//! a client secret, and no ID token from elsewhere can be turned into a session.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::record::digest;
+
+/// Needs no credential. GET returns the [`Provider`]. POST takes a [`Grant`], and returns an [`Outcome`].
+pub const LOGIN: &str = "/barque/v1/login";
+/// GET returns the caller's [`Profile`]. DELETE ends the caller's session.
+pub const SESSION: &str = "/barque/v1/session";
+/// The ports on which `barque login` receives the browser; kubelogin's.
+pub const LOOPBACK_PORTS: [u16; 2] = [8000, 18000];
+
+/// The redirect URI of `barque login`.
+pub fn loopback_uri(port: u16) -> String {
+    format!("http://localhost:{port}/callback")
+}
+
+/// Where people log in.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Provider {
+    /// Its issuer URL.
+    pub issuer: String,
+    /// Its authorization endpoint.
+    pub endpoint: String,
+    /// The cluster's client.
+    pub client_id: String,
+    /// The scopes, separated by spaces.
+    pub scope: String,
+    /// The hash of the master's CA, for a person to compare.
+    pub ca_hash: String,
+}
+
+/// The secret of one attempt to log in. PKCE challenge, `state` and `nonce` all derive from it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Verifier(pub String);
+
+impl Verifier {
+    /// From random bytes.
+    pub fn new(random: [u8; 32]) -> Self {
+        Self(URL_SAFE_NO_PAD.encode(random))
+    }
+
+    /// What the provider must return with the code.
+    pub fn state(&self) -> String {
+        digest(&format!("state {}", self.0))
+    }
+
+    /// What the ID token must contain. It binds the code to this attempt even if the provider ignores PKCE.
+    pub fn nonce(&self) -> String {
+        digest(&format!("nonce {}", self.0))
+    }
+
+    /// The page at which the person logs in.
+    pub fn authorization_url(&self, provider: &Provider, redirect_uri: &str) -> String {
+        let query = form(&[
+            ("response_type", "code"),
+            ("client_id", &provider.client_id),
+            ("redirect_uri", redirect_uri),
+            ("scope", &provider.scope),
+            ("state", &self.state()),
+            ("nonce", &self.nonce()),
+            ("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(&self.0))),
+            ("code_challenge_method", "S256"),
+        ]);
+        format!("{}{}{query}", provider.endpoint, if provider.endpoint.contains('?') { '&' } else { '?' })
+    }
+
+    /// The grant or the provider's refusal in the query of a redirect; `None` if that belongs to another attempt.
+    pub fn grant(&self, query: &str, redirect_uri: &str) -> Option<Result<Grant, String>> {
+        let field = |name: &str| {
+            form_urlencoded::parse(query.as_bytes()).find_map(|(key, value)| (key == name).then(|| value.into_owned()))
+        };
+        field("state").filter(|state| *state == self.state())?;
+        let grant = |code| Grant::Code { code, verifier: self.clone(), redirect_uri: redirect_uri.to_owned() };
+        Some(field("code").map(grant).ok_or_else(|| {
+            let [error, description] = ["error", "error_description"].map(|name| field(name).unwrap_or_default());
+            format!("the provider has refused the login: {error} {description}").trim_end().to_owned()
+        }))
+    }
+}
+
+/// Fields as `application/x-www-form-urlencoded`.
+pub fn form(fields: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish().replace('+', "%20")
+}
+
+/// What a client offers for a session.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Grant {
+    /// An authorization code.
+    Code {
+        /// The code.
+        code: String,
+        /// The secret of the attempt.
+        verifier: Verifier,
+        /// Where the code was sent.
+        redirect_uri: String,
+    },
+    /// Nothing yet: asks for a device code.
+    NewDevice,
+    /// A device code.
+    Device(String),
+}
+
+/// The answer to a [`Grant`].
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Outcome {
+    /// A new session.
+    Session {
+        /// Its token.
+        token: String,
+        /// Its end.
+        expires: Timestamp,
+    },
+    /// A device code.
+    Device(Device),
+    /// The person has not approved the device code yet.
+    Pending,
+    /// The same, and the client is to ask less often.
+    SlowDown,
+}
+
+/// A device authorization response (RFC 8628).
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Device {
+    /// The client's secret code.
+    pub device_code: String,
+    /// What the person enters.
+    pub user_code: String,
+    /// Where. Google has another name for it.
+    #[serde(alias = "verification_url")]
+    pub verification_uri: String,
+    /// The same with the code filled in.
+    pub verification_uri_complete: Option<String>,
+    /// Seconds between two polls.
+    pub interval: Option<u64>,
+}
+
+/// What a kubeconfig needs to know of a cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterInfo {
+    /// Its ID.
+    pub id: String,
+    /// The URLs of its floating address, if any, and of its masters.
+    pub servers: Vec<String>,
+    /// The CAs of the masters, as PEM.
+    pub authority: String,
+    /// The hash of the one that masters show, for `barque login --ca-hash`.
+    pub ca_hash: String,
+}
+
+/// A caller and the cluster.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Profile {
+    /// The user name.
+    pub user: String,
+    /// The groups, without `system:authenticated`.
+    pub groups: Vec<String>,
+    /// As in [`Roles`](crate::api::Roles).
+    pub roles: Vec<String>,
+    /// The cluster.
+    pub cluster: ClusterInfo,
+}
+
+impl Profile {
+    /// The first namespace with a role, if the user has none in the whole cluster.
+    pub fn namespace(&self) -> Option<&str> {
+        let namespaces: Option<Vec<&str>> = self.roles.iter().map(|role| Some(role.rsplit_once(" in ")?.1)).collect();
+        namespaces?.into_iter().min()
+    }
+
+    /// The command with which an administrator lets this user read the cluster.
+    pub fn binding_command(&self) -> String {
+        let (name, user) = (digest(&self.user), self.user.replace('\'', r"'\''"));
+        format!("kubectl create clusterrolebinding view-{} --clusterrole view --user='{user}'", &name[..6])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redirect_counts_only_with_the_state_of_its_attempt() {
+        let (own, other) = (Verifier::new([1; 32]), Verifier::new([2; 32]));
+        for foreign in ["code=c".to_owned(), "code=c&state=".to_owned(), format!("code=c&state={}", other.state())] {
+            assert!(own.grant(&foreign, "u").is_none(), "{foreign}");
+        }
+        let granted = own.grant(&format!("state={}&code=a%2Fb", own.state()), "u");
+        assert!(matches!(granted, Some(Ok(Grant::Code { code, .. })) if code == "a/b"));
+        let refused = own.grant(&format!("state={}&error=access_denied&error_description=no+seat", own.state()), "u");
+        assert!(matches!(refused, Some(Err(reason)) if reason.ends_with("access_denied no seat")));
+    }
+
+    #[test]
+    fn profile_quotes_the_user_for_a_shell_and_prefers_a_namespace_with_rights() {
+        let roles = vec!["edit in shop".to_owned(), "view in blog".to_owned()];
+        let mut profile = Profile { user: "a'; id #".into(), groups: vec![], roles, cluster: ClusterInfo::default() };
+        assert!(profile.binding_command().ends_with(r"--user='a'\''; id #'"));
+        assert_eq!(profile.namespace(), Some("blog"));
+        profile.roles.push("view".into());
+        assert_eq!(profile.namespace(), None);
+    }
+}
