@@ -51,7 +51,7 @@ pub enum Command {
     History(HistoryArgs),
     /// Bring back a deleted object, or a namespace with its objects and local volumes
     Undelete(UndeleteArgs),
-    /// Serve the dashboard to a browser on this machine, with the permissions of a kubeconfig
+    /// Serve the dashboard to a browser on this machine with the permissions of a kubeconfig, or to a team at a URL
     Dashboard(DashboardArgs),
     /// Check this machine and its connections to the cluster, and show how to fix each problem; exits with 1 on a failure
     Doctor {

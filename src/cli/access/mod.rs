@@ -5,5 +5,5 @@ pub mod auth;
 mod check;
 pub mod list;
 pub mod login;
-mod request;
+pub mod request;
 pub mod revoke;

@@ -6,6 +6,7 @@ use tracing::info;
 
 use crate::args::MasterArgs;
 use crate::daemons::notify;
+use crate::insight::dashboard::Shared;
 use crate::local::process;
 use crate::{Error, logging};
 
@@ -15,7 +16,7 @@ pub async fn run(args: MasterArgs) -> Result<(), Error> {
     let path = args.config.ok_or_else(|| Error::Usage("no configuration file: pass --config FILE".to_owned()))?;
     let file: MasterFile = configuration::read(&path)?;
     logging::init(&args.log, file.log.as_ref())?;
-    let options = file.options()?;
+    let options = master::Options { dashboard: Some(std::sync::Arc::new(Shared::default())), ..file.options()? };
     let shutdown = base::Shutdown::new();
     let mut signals = base::shutdown::signals()?;
     let (up, serves) = oneshot::channel();

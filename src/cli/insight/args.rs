@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, ValueEnum};
 
 use crate::flags;
+use crate::flags::AdministratorOptions;
 use crate::output::Output;
 
 /// The cluster and the output format.
@@ -34,7 +35,10 @@ pub struct WhyArgs {
 
 /// `barque dashboard`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct DashboardArgs {
+    #[command(subcommand)]
+    pub command: Option<DashboardCommand>,
     /// Port on 127.0.0.1; 0 takes a free one
     #[arg(long, default_value_t = 0)]
     pub port: u16,
@@ -42,6 +46,26 @@ pub struct DashboardArgs {
     /// /etc/barque/kubeconfig, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
+}
+
+/// The dashboard at a URL.
+#[derive(Debug, clap::Subcommand)]
+pub enum DashboardCommand {
+    /// Have the masters serve the dashboard through the Ingress controller, with each user's own permissions
+    Enable {
+        /// Its DNS name, with a port if browsers use another than 443
+        #[arg(long, value_name = "NAME", value_parser = access_model::dashboard::parse_host)]
+        host: String,
+        /// The Secret in kube-system with its certificate [default: as before, else Traefik's default certificate]
+        #[arg(long, value_name = "NAME")]
+        tls_secret: Option<String>,
+        #[command(flatten)]
+        options: AdministratorOptions,
+    },
+    /// Stop serving the dashboard at a URL, and end the sessions of links
+    Disable(AdministratorOptions),
+    /// Print a one-time link that logs a browser in as the user of the kubeconfig
+    Link(AdministratorOptions),
 }
 
 /// The values of `barque plan --tool`.

@@ -79,6 +79,9 @@ pub struct Api {
     joins: Rate,
     /// Limits the requests of logins.
     pub logins: RateByAddress,
+    /// The same for the dashboard, by the browser's address and by that of the Ingress controller.
+    pub browser_logins: RateByAddress,
+    pub logins_by_proxy: RateByAddress,
     /// Limits those that wait for the identity provider, by address.
     pub pending_logins: Limiter,
 }
@@ -153,6 +156,8 @@ impl Api {
             heartbeats: Limiter::new(HEARTBEATS_MAX).for_nodes(HEARTBEATS_PER_NODE_MAX),
             joins: Rate::new(JOINS_PER_SECOND, JOINS_BURST),
             logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
+            browser_logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
+            logins_by_proxy: RateByAddress::new(10.0 * LOGINS_PER_SECOND, 10.0 * LOGINS_BURST),
             pending_logins: Limiter::new(PENDING_LOGINS_MAX),
             options,
             cluster,

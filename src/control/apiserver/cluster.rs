@@ -117,6 +117,18 @@ pub trait Cluster: Send + Sync + 'static {
         None
     }
 
+    /// Answers a request to the dashboard at a URL, whose origin has been checked.
+    ///
+    /// # Errors
+    /// 404 if this master has no dashboard.
+    fn dashboard(
+        &self,
+        _visitor: access_model::dashboard::Visitor,
+        _request: http::Request<Bytes>,
+    ) -> BoxFuture<'_, Result<http::Response<String>, Status>> {
+        Box::pin(std::future::ready(Err(Status::no_such_path())))
+    }
+
     /// The cluster as kubeconfigs describe it.
     fn info(&self) -> access_model::login::ClusterInfo {
         Default::default()

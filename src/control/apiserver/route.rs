@@ -66,6 +66,10 @@ pub enum AccessApi {
     Login,
     /// The caller's session.
     Session,
+    /// The settings of the dashboard at a URL.
+    Dashboard,
+    /// One-time links to it.
+    Links,
 }
 
 /// One of Barque's own endpoints.
@@ -149,6 +153,8 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         access_model::api::AUTHENTICATION => return Ok(Route::Access(AccessApi::Authentication)),
         access_model::login::LOGIN => return Ok(Route::Access(AccessApi::Login)),
         access_model::login::SESSION => return Ok(Route::Access(AccessApi::Session)),
+        access_model::dashboard::SETTINGS => return Ok(Route::Access(AccessApi::Dashboard)),
+        access_model::dashboard::LINKS => return Ok(Route::Access(AccessApi::Links)),
         "/barque/v1/why" => return Ok(Route::Barque(BarqueApi::Why)),
         "/barque/v1/plan" => return Ok(Route::Barque(BarqueApi::Plan)),
         "/barque/v1/history" => return Ok(Route::Barque(BarqueApi::History)),

@@ -29,6 +29,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::access::limiter::{Limiter, Permit};
 use crate::api::Api;
+use crate::barque_api::access::web;
 use crate::cluster::Cluster;
 use crate::http::linger::Lingering;
 use crate::http::unread_body::UnreadBody;
@@ -210,6 +211,7 @@ async fn connection(
         Ok(certificate) => certificate.map(Arc::new),
         Err(error) => return debug!(%from, %error, "closing a connection with an unreadable certificate"),
     };
+    let is_dashboard = stream.server_name() == Some(access_model::dashboard::SERVER_NAME);
     let _counted = api.metrics.connection();
     let head_deadline = api.options.head_deadline;
     let requested = Arc::new(AtomicBool::new(false));
@@ -226,7 +228,10 @@ async fn connection(
         let (api, caller) = (Arc::clone(&api), caller.clone());
         // In a box: HTTP/2 keeps the memory of this future until the response's body ends, for a watch its whole life.
         Box::pin(async move {
-            let mut response = answer(api, from, caller, request).await;
+            let mut response = match is_dashboard {
+                true => Box::pin(web::answer(api, from, request)).await,
+                false => answer(api, from, caller, request).await,
+            };
             if let Some((unread, has_unread_input)) = unread {
                 let is_closing = unread.finish(&mut response).await;
                 has_unread_input.store(is_closing, Ordering::Relaxed);

@@ -8,6 +8,7 @@
 //! Tabs poll, and pause in proportion to their page's render time. That bounds a master's load whatever the rate of
 //! changes, and keeps no state per tab. The script is embedded as it is, so the build needs no JavaScript tools.
 
+mod account;
 mod action;
 mod containers;
 mod graph;
@@ -25,6 +26,7 @@ mod widgets;
 #[cfg(test)]
 mod tests;
 
+pub use account::{frame, login_page};
 pub use action::{Action, Operation, Target, rollback_patch};
 pub use logs::LogSlot;
 pub use pages::{Surroundings, page};
@@ -38,7 +40,8 @@ pub const PATH: &str = "/barque/ui/page";
 /// The media type and the content of a static file.
 pub fn asset(path: &str) -> Option<(&'static str, &'static str)> {
     Some(match path {
-        "/" => ("text/html; charset=utf-8", include_str!("assets/index.html")),
+        "/" => ("text/html; charset=utf-8", account::FRAME),
+        "/login.js" => ("text/javascript; charset=utf-8", include_str!("assets/login.js")),
         "/app.js" => ("text/javascript; charset=utf-8", include_str!("assets/app.js")),
         "/style.css" => ("text/css; charset=utf-8", include_str!("assets/style.css")),
         "/icon.svg" => ("image/svg+xml", include_str!("assets/icon.svg")),

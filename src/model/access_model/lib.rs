@@ -3,6 +3,7 @@
 pub mod api;
 mod authentication;
 mod certificate;
+pub mod dashboard;
 pub mod login;
 mod record;
 mod revocation;
@@ -12,4 +13,4 @@ pub use authentication::{Authentication, IdToken, IssuerDocuments, Login};
 pub use certificate::{Certificate, KnownCertificate};
 pub use record::{Record, digest};
 pub use revocation::{MemberRevocations, Revocation};
-pub use session::{Session, Source};
+pub use session::{Parent, Session, Source};

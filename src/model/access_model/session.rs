@@ -9,9 +9,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::certificate::Certificate;
 use crate::record::{Record, digest};
 
 const TOKEN_PREFIX: &str = "barque.session.";
+const LINK_PREFIX: &str = "barque.link.";
 
 /// The identity of a person as it was at login.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,35 @@ pub enum Source {
         /// The hash of the code, which no other session may have.
         code: String,
     },
+    /// By a link to the dashboard.
+    Link {
+        /// The dashboard's generation at that time.
+        generation: String,
+        /// The credential that has asked for the link. The session ends with it.
+        parent: Parent,
+        /// Until the link is used, its record is a short session whose token is not accepted as a bearer token.
+        is_used: bool,
+    },
+}
+
+/// The credential that has asked for a link.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Parent {
+    /// A client certificate.
+    Certificate(Certificate),
+    /// The session of a login.
+    Session(Box<Session>),
+}
+
+impl Parent {
+    /// Its ID, and when it expires.
+    pub fn id_and_expiry(&self) -> (&str, Timestamp) {
+        match self {
+            Self::Certificate(certificate) => (&certificate.serial, certificate.expires),
+            Self::Session(session) => (&session.id, session.expires),
+        }
+    }
 }
 
 impl Session {
@@ -55,8 +86,9 @@ impl Session {
     pub const LIFETIME: Duration = Duration::from_hours(12);
 
     /// A new token, and the ID of its session.
-    pub fn new_token(random: [u8; 32]) -> (String, String) {
-        let token = [TOKEN_PREFIX, &URL_SAFE_NO_PAD.encode(random)].concat();
+    pub fn new_token(source: &Source, random: [u8; 32]) -> (String, String) {
+        let prefix = if matches!(source, Source::Link { is_used: false, .. }) { LINK_PREFIX } else { TOKEN_PREFIX };
+        let token = [prefix, &URL_SAFE_NO_PAD.encode(random)].concat();
         let id = digest(&token);
         (token, id)
     }

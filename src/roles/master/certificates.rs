@@ -40,6 +40,8 @@ pub struct Certificates {
     pub peer_client: Arc<ClientConfig>,
     /// For the API port.
     pub api_server: Arc<tls::ServerTls>,
+    /// For calling the API with the tokens of users.
+    pub api_client: Arc<ClientConfig>,
     /// For calling agents.
     pub agent_client: Arc<ClientConfig>,
 }
@@ -68,6 +70,7 @@ impl Certificates {
             peer_server: tls::peer_server(&peers_trust, Arc::clone(&peer))?,
             peer_client: tls::peer_client(&peers_trust, Arc::clone(&peer))?,
             api_server: tls::api_server(&clients_trust, Arc::clone(&api))?,
+            api_client: tls::api_client(&serving_trust, None)?,
             agent_client: tls::agent_client(&serving_trust, Arc::clone(&agents))?,
             front_proxy: ReloadableCert::new(authority.front_proxy_client()?)?,
             peers_trust,
@@ -185,6 +188,7 @@ mod tests {
     fn options() -> Options {
         let port = |port: u16| Port { listen: ([127, 0, 0, 1], port).into(), advertise: format!("10.0.0.1:{port}") };
         Options {
+            dashboard: None,
             name: "m1".into(),
             dir: "/nowhere".into(),
             api: port(1),

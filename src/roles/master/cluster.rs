@@ -29,6 +29,7 @@ use crate::health::{self, Monitor};
 use crate::judge::SharedJudge;
 use crate::key_replacement::Replacement;
 use crate::usage::SharedHistory;
+use crate::web::Web;
 use crate::{backup_store, insight, join, level, removal, state_size};
 
 /// A master whose disk stalls for longer is not live. It is unready much sooner.
@@ -54,6 +55,7 @@ pub struct Serving {
     backup_store: backup_store::Api,
     monitor: Arc<Monitor>,
     holder: Arc<Holder>,
+    web: Web,
     /// Held while the use of a join token is counted.
     pub(crate) joining: tokio::sync::Mutex<()>,
     draining: AtomicBool,
@@ -68,7 +70,7 @@ impl Serving {
         authorities: Arc<Authorities>,
         observed: Arc<controllers::ControllerStatus>,
         certificates: &Certificates,
-        holder: Arc<Holder>,
+        (holder, web): (Arc<Holder>, Web),
         home: (&str, Arc<Disk>, Arc<Backups>, Arc<backup_store::Service>, Arc<Monitor>),
     ) -> Arc<Self> {
         let (id, disk, backups, backup_store, monitor) = home;
@@ -95,6 +97,7 @@ impl Serving {
             backup_store: backup_store::Api::new(backup_store),
             monitor,
             holder,
+            web,
             joining: tokio::sync::Mutex::default(),
             draining: AtomicBool::new(false),
         })
@@ -277,6 +280,14 @@ impl Cluster for Serving {
             bundle.is_replacing() == record.replacing && self.authority.fingerprint().ok()? == record.fingerprint;
         let (clients, serving) = (self.authority.clients().ok()?, self.authority.serving().ok()?);
         in_use.then(|| json!({"version": record.version(), "clients": clients.pem(), "serving": serving.pem()}))
+    }
+
+    fn dashboard(
+        &self,
+        visitor: access_model::dashboard::Visitor,
+        request: http::Request<bytes::Bytes>,
+    ) -> BoxFuture<'_, Result<http::Response<String>, Status>> {
+        Box::pin(self.web.answer(self.masters_known(), visitor, request))
     }
 
     fn info(&self) -> access_model::login::ClusterInfo {

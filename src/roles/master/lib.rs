@@ -32,6 +32,7 @@ mod state_size;
 mod survivors;
 pub mod tenure;
 mod usage;
+mod web;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -68,6 +69,7 @@ pub use record::Record;
 pub use restore::restore;
 pub use state::level::{DIGESTS as REPAIR_LEVEL, NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level};
 pub use store::STATE_BYTES_MAX;
+pub use web::Pages as DashboardPages;
 
 /// Longest transfer of leadership when a leader stops; beyond it an election is quicker.
 const TRANSFER_DEADLINE: Duration = Duration::from_secs(2);
@@ -128,6 +130,8 @@ pub struct Options {
     pub backups: backups::Options,
     /// Audit log: which requests are recorded, and where.
     pub audit: audit::Options,
+    /// What it serves once the dashboard has a URL.
+    pub dashboard: Option<Arc<dyn DashboardPages>>,
 }
 
 /// Replacements for two parts of a master, for tests with injected faults. No configuration leads here.
@@ -300,13 +304,15 @@ async fn serve(
         certificates.clone(),
         Arc::clone(&authority),
     );
+    let (pages, own) = (options.dashboard.clone(), options.api.advertise.clone());
+    let web = web::Web { pages, own, tls: Arc::clone(&certificates.api_client), client: Default::default() };
     let serving = cluster::Serving::new(
         Arc::clone(&consensus),
         store.clone(),
         Arc::clone(&authorities),
         Arc::clone(&observed),
         &certificates,
-        Arc::clone(&holder),
+        (Arc::clone(&holder), web),
         (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&backup_store), Arc::clone(&monitor)),
     );
 

@@ -26,6 +26,11 @@ pub const UNKNOWN_AUTHORITY: &str = "the certificate was issued by another autho
 pub type Accepted<S> = Revocable<server::TlsStream<S>>;
 
 impl<S> Accepted<S> {
+    /// The server name that the caller has asked for.
+    pub fn server_name(&self) -> Option<&str> {
+        self.stream.get_ref().1.server_name()
+    }
+
     /// The certificate that the caller has shown.
     ///
     /// # Errors

@@ -34,8 +34,8 @@ const PEER_DOMAIN: &str = ".peer.barque";
 /// The longest DNS name (RFC 1035), which a node's serving name must not exceed.
 const DNS_NAME_BYTES_MAX: usize = 253;
 
-/// The names under which a cluster's own pods reach the API (Kubernetes' convention), and loopback.
-pub(crate) const API_NAMES: [&str; 7] = [
+/// The names under which a cluster's own pods reach the API (Kubernetes' convention) and the dashboard, and loopback.
+pub(crate) const API_NAMES: [&str; 8] = [
     "localhost",
     "127.0.0.1",
     "::1",
@@ -43,6 +43,7 @@ pub(crate) const API_NAMES: [&str; 7] = [
     "kubernetes.default",
     "kubernetes.default.svc",
     "kubernetes.default.svc.cluster.local",
+    access_model::dashboard::SERVER_NAME,
 ];
 
 /// The user name of the node `name`.

@@ -28,7 +28,7 @@ fn failed(action: &str, what: &str, error: impl std::fmt::Display) -> Error {
     Error::Ingress(format!("failed to {action} {what}: {error}"))
 }
 
-async fn get<T: View>(client: &Client, path: &str) -> Result<Option<T>, Error> {
+pub async fn get<T: View>(client: &Client, path: &str) -> Result<Option<T>, Error> {
     match client.get(path).await {
         Ok(object) => views::from_value(object).map(Some).map_err(|error| failed("decode", path, error)),
         Err(error) if error.is_not_found() => Ok(None),
@@ -36,7 +36,7 @@ async fn get<T: View>(client: &Client, path: &str) -> Result<Option<T>, Error> {
     }
 }
 
-async fn list<T: View>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
+pub async fn list<T: View>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
     views::items(&client.list(path).await?).map_err(|error| failed("decode", path, error))
 }
 

@@ -16,6 +16,8 @@ pub const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "barque-ingress";
 /// The name of the Deployment.
 pub const STATUS_WRITER: &str = "barque-ingress-status";
+/// The name of the dashboard's objects, and of the transport by which Traefik verifies masters.
+pub const DASHBOARD: &str = "barque-dashboard";
 /// The name of the objects that the startup probe follows.
 const PROBE: &str = "barque-ingress-probe";
 /// The group of Gateway API.
@@ -36,7 +38,7 @@ const ADMIN_PORT: u16 = 9000;
 const INGRESS_PROBE_PATH: &str = "/loaded/ingresses";
 const GATEWAY_PROBE_PATH: &str = "/loaded/gateways";
 /// The pod annotation that holds the file provider's content. Unlike with a ConfigMap, a change replaces the pods.
-const MIDDLEWARES: &str = "network.barque/traefik-middlewares";
+pub const MIDDLEWARES: &str = "network.barque/traefik-middlewares";
 /// How long a terminating Traefik keeps accepting connections, while nodes stop sending it new ones.
 const ACCEPT_GRACE_SECONDS: u32 = 5;
 /// How long open requests may take after that.
@@ -51,7 +53,8 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    fn new(api_version: &str, kind: &str, namespace: Option<&str>, name: &str, mut object: Value) -> Self {
+    /// Completes an object with its type, its name and the owner's labels.
+    pub fn new(api_version: &str, kind: &str, namespace: Option<&str>, name: &str, mut object: Value) -> Self {
         object["apiVersion"] = json!(api_version);
         object["kind"] = json!(kind);
         object["metadata"]["name"] = json!(name);
@@ -217,7 +220,13 @@ fn common_options(settings: &Settings, host: &str) -> Vec<Value> {
 }
 
 fn pod_template(settings: &Settings, component: &str, options: &[Value]) -> Value {
-    let middlewares = json!({"http": {"middlewares": {
+    let to_masters = json!({
+        "serverName": access_model::dashboard::SERVER_NAME,
+        "rootCAs": ["/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"],
+        // Pings find a master that has frozen.
+        "forwardingTimeouts": {"dialTimeout": "5s", "readIdleTimeout": "2s", "pingTimeout": "3s"},
+    });
+    let middlewares = json!({"http": {"serversTransports": {DASHBOARD: to_masters}, "middlewares": {
         "redirect-to-https": {"redirectScheme": {"scheme": "https", "permanent": true}},
         "redirect-to-ping": {"redirectRegex": {"regex": format!("{INGRESS_PROBE_PATH}$"), "replacement": "/ping"}},
     }}});

@@ -4,6 +4,7 @@
 //! refuses objects that exist.
 
 mod cluster;
+pub mod dashboard;
 mod manifests;
 mod report;
 mod settings;

@@ -8,7 +8,10 @@ mod actions;
 mod gate;
 mod pages;
 mod previews;
+mod publish;
+mod routes;
 mod server;
+mod shared;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -20,9 +23,13 @@ use crate::insight::args::DashboardArgs;
 use crate::{Error, kubeconfig};
 use gate::{Gate, LINK_LIFETIME};
 use server::Server;
+pub use shared::Shared;
 
-/// Serves until a signal comes.
+/// Runs a subcommand, or serves until a signal comes.
 pub async fn run(args: DashboardArgs) -> Result<(), Error> {
+    if let Some(command) = args.command {
+        return Box::pin(publish::run(command)).await;
+    }
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
     let mut signals = base::shutdown::signals()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));

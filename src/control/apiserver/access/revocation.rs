@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
+use access_model::dashboard::Dashboard;
 use access_model::{Authentication, MemberRevocations, Record, Revocation, Session, digest};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -44,7 +45,8 @@ impl Revocations {
 
     /// Wakes streams whenever their credentials may have been revoked. Never returns.
     pub async fn run(&self) {
-        let own = [Revocation::RESOURCE, Authentication::RESOURCE, Session::RESOURCE].map(Resource::from);
+        let own = [Revocation::RESOURCE, Authentication::RESOURCE, Session::RESOURCE, Dashboard::RESOURCE]
+            .map(Resource::from);
         let resources = own.into_iter().chain([removed_masters::resource(), authorities::record_key().resource]);
         let following: Vec<_> = resources.map(|resource| self.follow(resource)).collect();
         join_all(following).await;

@@ -4,4 +4,4 @@ pub mod inventory;
 pub mod records;
 mod validity;
 
-pub use validity::{Proof, SESSION_ENDED, authentication, member_revocations, revocation_of};
+pub use validity::{Proof, SESSION_ENDED, authentication, dashboard, member_revocations, revocation_of};

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use access_model::dashboard::Dashboard;
 use access_model::{
-    Authentication, Certificate, IdToken, KnownCertificate, MemberRevocations, Revocation, Session, Source,
+    Authentication, Certificate, IdToken, KnownCertificate, MemberRevocations, Parent, Revocation, Session, Source,
 };
 use identity::names;
 use jiff::Timestamp;
@@ -42,7 +43,10 @@ impl Proof {
         match self {
             Self::Certificate(certificate) => certificate.serial == id,
             Self::IdToken(_) => false,
-            Self::Session(session) => session.id == id,
+            Self::Session(session) => {
+                session.id == id
+                    || matches!(&session.source, Source::Link { parent, .. } if parent.id_and_expiry().0 == id)
+            }
         }
     }
 
@@ -102,11 +106,21 @@ pub(super) fn check_session(state: &State, session: &Session) -> Result<(), Stri
 
 fn check_source(state: &State, source: &Source) -> Result<(), String> {
     match source {
+        Source::Link { generation, .. } if dashboard(state).is_none_or(|it| it.generation != *generation) => {
+            Err("the session has ended, because the dashboard was disabled or moved".to_owned())
+        }
+        Source::Link { parent: Parent::Certificate(parent), .. } => check_certificate(state, parent),
+        Source::Link { parent: Parent::Session(parent), .. } => check_session(state, parent),
         Source::Login { generation, .. } => match authentication(state).as_ref().and_then(|it| it.login.as_ref()) {
             Some(login) if login.generation == *generation => Ok(()),
             _ => Err("the session has ended, because its identity provider was removed from the cluster".to_owned()),
         },
     }
+}
+
+/// The settings of the dashboard at a URL; `None` while it is off.
+pub fn dashboard(state: &State) -> Option<Arc<Dashboard>> {
+    records::get(state, Dashboard::NAME)
 }
 
 /// The settings for OIDC; `None` while it is off.

@@ -7,10 +7,12 @@ const ACTION_TIMEOUT_MS = 600_000;
 const PREVIEWS = { drain: "Simulating the drain…", undelete: "Looking up what can be restored…" };
 const element = (id) => document.getElementById(id);
 const parameters = () => new URLSearchParams(location.hash.slice(1));
+// Whether masters serve this page, and not `barque dashboard`.
+const SHARED = element("account") !== null;
 
-// A cookie would go to every port of this host, so the token is a header.
+// On loopback a cookie would go to every port, so the token is a header there.
 function request(path, options = {}) {
-  const headers = { Authorization: `Bearer ${localStorage.getItem("token")}` };
+  const headers = SHARED ? {} : { Authorization: `Bearer ${localStorage.getItem("token")}` };
   return fetch(path, { headers, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS), ...options });
 }
 
@@ -25,7 +27,9 @@ async function logIn() {
   if (secret === null) return;
   history.replaceState(null, "", "#page=overview");
   const response = await request("/login", { method: "POST", body: secret }).catch(() => null);
-  if (response?.ok) localStorage.setItem("token", await response.text());
+  if (!SHARED && response?.ok) localStorage.setItem("token", await response.text());
+  else if (response?.ok) location.reload();
+  else if (SHARED && response) toast(await response.text(), "bad");
 }
 
 // Changes only what differs, so that focus, selections, typed text and folded parts stay as they are.
@@ -87,13 +91,16 @@ function poller(path, receive) {
       const html = await response.text();
       // Whatever changes the address also loads the page.
       if (own !== round || asked !== path()) return;
+      if (response.status === 401 && SHARED) return location.reload();
+      if (response.status !== 401 && !response.ok) throw new Error(html);
       element("offline").hidden = true;
       if (response.status === 401) return element("page").replaceChildren(element("logged-out").content.cloneNode(true));
       pause = Number(response.headers.get("Barque-Refresh-Ms")) || pause;
       receive(html);
     } catch {
       if (own !== round) return;
-      element("offline").textContent = "Not connected: is “barque dashboard” still running? This page is out of date.";
+      const cause = SHARED ? "the cluster does not answer." : "is “barque dashboard” still running?";
+      element("offline").textContent = `Not connected: ${cause} This page is out of date.`;
       element("offline").hidden = false;
       pause = 2000;
     }
@@ -213,6 +220,7 @@ document.addEventListener("click", ({ target }) => {
   const button = target.closest("button");
   if (button?.dataset.action) act(button);
   if (button?.dataset.copy) navigator.clipboard.writeText(button.dataset.copy).then(() => toast("Copied", "good"));
+  if (button?.id === "logout") post("/logout").then(() => location.reload(), (error) => toast(error.message, "bad"));
   if (button?.id === "cancel" || target.closest("dialog a")) element("dialog").close();
 });
 
@@ -225,6 +233,10 @@ element("page").addEventListener("input", ({ target }) => {
   clearTimeout(filterTimer);
   filterTimer = setTimeout(loadPage, 250);
 });
+
+// The page that was asked for before the login.
+if (sessionStorage.getItem("page") && !location.hash) history.replaceState(null, "", sessionStorage.getItem("page"));
+sessionStorage.removeItem("page");
 
 addEventListener("hashchange", navigate);
 document.addEventListener("visibilitychange", () => document.hidden || navigate());

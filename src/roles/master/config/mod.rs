@@ -346,6 +346,7 @@ impl MasterFile {
             state_bytes_max: self.state_bytes_max()?,
             audit: self.audit.clone().unwrap_or_default().options(&self.dir)?,
             backups: self.backups.clone().unwrap_or_default().options()?,
+            dashboard: None,
         };
         match first_start::check_master(&options) {
             // Earlier releases accepted such values, and an upgrade must not stop a master.

@@ -8,7 +8,7 @@ use access_model::login::{Grant, LOOPBACK_PORTS, Outcome, Provider, loopback_uri
 use access_model::{Session, Source, digest};
 use http::Method;
 use objects::Status;
-use registry::access::{Proof, records};
+use registry::access::{Proof, dashboard, records};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -37,8 +37,11 @@ pub async fn answer(
     let value = match *method {
         Method::GET => json!(provider(api)?),
         Method::POST => {
+            api.logins.admit(from)?;
             // The decoder's message could quote a secret.
             let grant = serde_json::from_slice(&body::read(body, BODY_BYTES_MAX).await?);
+            let _permit = api.pending_logins.try_acquire(&from.to_string()).ok_or_else(errors::too_many)?;
+            audit.request_received(Instant::now() + store::DEADLINE).await?;
             json!(redeem(api, from, audit, grant.map_err(|_| Status::bad_request("invalid login request"))?).await?)
         }
         _ => return Err(errors::method_not_allowed()),
@@ -59,16 +62,14 @@ pub(super) fn provider(api: &Api) -> Result<Provider, Status> {
 
 pub(super) async fn redeem(api: &Api, from: IpAddr, audit: &AuditContext, grant: Grant) -> Result<Outcome, Status> {
     let from = from.to_canonical();
-    api.logins.admit(from)?;
-    let _permit = api.pending_logins.try_acquire(&from.to_string()).ok_or_else(errors::too_many)?;
-    audit.request_received(Instant::now() + store::DEADLINE).await?;
     // Before the code is used up.
     let state = latest(api).await?;
     let (code, nonce, fields) = match &grant {
         Grant::NewDevice => return new_device(api, &OAuthClient::of(&state)?).await,
         Grant::Device(code) => (code, None, vec![("grant_type", DEVICE_GRANT), ("device_code", code)]),
         Grant::Code { code, verifier, redirect_uri } => {
-            if !LOOPBACK_PORTS.map(loopback_uri).contains(redirect_uri) {
+            let is_of_dashboard = dashboard(&state).is_some_and(|it| it.redirect_uri() == *redirect_uri);
+            if !is_of_dashboard && !LOOPBACK_PORTS.map(loopback_uri).contains(redirect_uri) {
                 return Err(Status::bad_request("the redirect URI does not belong to this cluster"));
             }
             let fields = vec![
@@ -95,7 +96,7 @@ pub(super) async fn redeem(api: &Api, from: IpAddr, audit: &AuditContext, grant:
         return Err(unauthorized("this code was already used; log in again"));
     }
     let expires = base::clock::now() + Duration::from_secs(client.login.session_seconds);
-    sessions::begin(api, audit, &state, sessions::new(caller, source, Some(from), expires), Vec::new()).await
+    sessions::begin(api, audit, &state, sessions::new(caller, source, Some(from), expires), None).await
 }
 
 async fn new_device(api: &Api, client: &OAuthClient) -> Result<Outcome, Status> {

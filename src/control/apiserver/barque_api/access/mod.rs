@@ -1,12 +1,14 @@
 //! The endpoints that manage credentials. Each handler authorizes its request.
 
 mod configure;
+mod dashboard;
 mod inventory;
 pub mod login;
 mod oauth;
 mod request;
 mod revoke;
 mod sessions;
+pub mod web;
 
 use http::Method;
 use objects::Status;
@@ -29,7 +31,13 @@ pub async fn answer(context: &RequestContext, which: AccessApi, body: Incoming) 
             json!(configure::replace(context, decode(context, body).await?).await?)
         }
         (AccessApi::Session, &Method::GET) => json!(sessions::profile(&context.api, &context.caller)),
-        (AccessApi::Session, &Method::DELETE) => json!({"ended": sessions::end(context).await?}),
+        (AccessApi::Session, &Method::DELETE) => {
+            json!({"ended": sessions::end(&context.api, context.proof.as_ref()).await?})
+        }
+        (AccessApi::Dashboard, &Method::POST) => {
+            json!(dashboard::publish(context, decode(context, body).await?).await?)
+        }
+        (AccessApi::Links, &Method::POST) => json!(dashboard::new_link(context).await?),
         _ => return Err(errors::method_not_allowed()),
     };
     Ok(reply::value(200, &value))

@@ -13,7 +13,6 @@ use state::{Change, State};
 use super::request::{commit, conflict};
 use crate::access::audit::AuditContext;
 use crate::api::Api;
-use crate::context::RequestContext;
 
 /// Beyond this many sessions of one user, a login ends the oldest.
 const PER_USER_MAX: usize = 32;
@@ -23,21 +22,24 @@ const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 /// A session that has no record yet, and its token.
 pub fn new(caller: Caller, source: Source, from: Option<IpAddr>, expires: Timestamp) -> (Session, String) {
-    let ((token, id), Caller { user, uid, groups, mut extra }) = (Session::new_token(base::random::bytes()), caller);
+    let ((token, id), Caller { user, uid, groups, mut extra }) =
+        (Session::new_token(&source, base::random::bytes()), caller);
     extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("Session={id}")]);
     (Session { id, user, uid, groups, extra, source, from, issued: base::clock::now(), expires }, token)
 }
 
-/// Stores a session together with `changes`, unless its user was revoked since `state`.
+/// Stores a session, unless its user was revoked since `state`, or the one that it has `replaced` is gone.
 pub async fn begin(
     api: &Api,
     audit: &AuditContext,
     state: &State,
     (session, token): (Session, String),
-    mut changes: Vec<Change>,
+    replaced: Option<&str>,
 ) -> Result<Outcome, Status> {
+    let mut changes = Vec::from_iter(replaced.map(|id| Change::Delete { key: records::key::<Session>(id) }));
     let others = records::of_user::<Session>(state, &session.user);
     match others.iter().min_by_key(|other| other.issued).filter(|_| others.len() >= PER_USER_MAX) {
+        _ if replaced.is_some() => {}
         Some(oldest) => changes.push(Change::Delete { key: records::key::<Session>(&oldest.id) }),
         None if state.count(&records::key::<Session>("").resource) >= SESSIONS_MAX => {
             return Err(conflict(
@@ -50,18 +52,18 @@ pub async fn begin(
     let not_revoked = records::unchanged::<Revocation>(state, &Revocation::name_of(&session.user, None));
     commit(api, &session.user, vec![not_revoked], changes).await?;
     let Session { id, user, uid, groups, extra, expires, .. } = session;
-    tracing::info!(user, session = id, "user logged in");
+    tracing::info!(user, session = id, "began session");
     audit.set_user(&Caller { user, uid, groups, extra });
     Ok(Outcome::Session { token, expires })
 }
 
 /// Ends the caller's session, and returns its ID.
-pub async fn end(context: &RequestContext) -> Result<String, Status> {
-    let Some(Proof::Session(session)) = &context.proof else {
+pub async fn end(api: &Api, proof: Option<&Proof>) -> Result<String, Status> {
+    let Some(Proof::Session(session)) = proof else {
         return Err(Status::bad_request("this credential is not a session"));
     };
     let deletion = Change::Delete { key: records::key::<Session>(&session.id) };
-    commit(&context.api, &session.user, Vec::new(), vec![deletion]).await.map(|()| session.id.clone())
+    commit(api, &session.user, Vec::new(), vec![deletion]).await.map(|()| session.id.clone())
 }
 
 pub fn profile(api: &Api, Caller { user, groups, .. }: &Caller) -> Profile {

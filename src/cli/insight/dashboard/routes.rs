@@ -1,0 +1,79 @@
+//! The routes of a user who is logged in, on loopback and at a URL alike.
+
+use client::Client;
+use dashboard::{Action, Route};
+use http::header::{self, HeaderName};
+use http::{HeaderValue, Method, StatusCode, Uri};
+
+use super::pages::Pages;
+use super::{actions, previews};
+
+/// Tells the page when to ask again.
+const REFRESH: HeaderName = HeaderName::from_static("barque-refresh-ms");
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+pub const HTML: &str = "text/html; charset=utf-8";
+
+pub type Response = http::Response<String>;
+
+pub fn respond(status: StatusCode, media_type: &'static str, body: impl Into<String>) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    for (name, value) in [
+        (header::CONTENT_TYPE, media_type),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+pub fn text(status: StatusCode, body: impl Into<String>) -> Response {
+    respond(status, "text/plain; charset=utf-8", body)
+}
+
+pub struct Routes {
+    /// Has the user's credential.
+    client: Client,
+    pages: Pages,
+}
+
+impl Routes {
+    pub fn new(client: Client) -> Self {
+        Self { pages: Pages::new(client.clone()), client }
+    }
+
+    pub async fn answer(&self, method: &Method, uri: &Uri, body: &[u8]) -> Response {
+        match (method, uri.path()) {
+            (&Method::GET, "/badge") => respond(StatusCode::OK, HTML, self.pages.badge().await),
+            (&Method::GET, "/page") => {
+                let (html, pause) = self.pages.page(&Route::parse(uri.query().unwrap_or_default())).await;
+                let mut response = respond(StatusCode::OK, HTML, html);
+                response.headers_mut().insert(REFRESH, u64::try_from(pause.as_millis()).unwrap_or(u64::MAX).into());
+                response
+            }
+            (&Method::POST, path @ ("/preview" | "/action")) => match serde_json::from_slice(body) {
+                Err(error) => text(StatusCode::BAD_REQUEST, format!("invalid action: {error}")),
+                Ok(action) if path == "/action" => self.perform(action).await,
+                Ok(action) => match previews::of(&self.client, &action).await {
+                    Ok(preview) => respond(StatusCode::OK, HTML, preview.render()),
+                    Err(error) => text(StatusCode::CONFLICT, error.to_string()),
+                },
+            },
+            _ => text(StatusCode::NOT_FOUND, "no such path"),
+        }
+    }
+
+    /// In a task of its own, so that closing the tab does not stop a drain or a restoration halfway.
+    async fn perform(&self, action: Action) -> Response {
+        let client = self.client.clone();
+        match tokio::spawn(async move { Box::pin(actions::perform(&client, &action)).await }).await {
+            Ok(Ok(())) => text(StatusCode::OK, ""),
+            Ok(Err(error)) => text(StatusCode::CONFLICT, error.to_string()),
+            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The pages of the dashboard at a URL, in a master's process. The API server has checked origin and session. All reads and
+//! actions are API requests with the session's token, so the dashboard has no rights of its own.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use access_model::dashboard::Visitor;
+use access_model::login::Profile;
+use client::Client;
+use futures::future::BoxFuture;
+use http::header::CONTENT_DISPOSITION;
+use http::{HeaderValue, Method, Request, StatusCode};
+use hyper::body::Bytes;
+use serde_json::json;
+
+use super::routes::{HTML, Response, Routes, respond, text};
+use crate::Error;
+use crate::access::login::{as_session, entries};
+use crate::kubeconfig::merge::Document;
+
+/// The sessions that share a survey of the masters among their tabs. Beyond it, the cache starts over.
+const SESSIONS_MAX: usize = 512;
+/// What the login page needs.
+const PUBLIC: [&str; 3] = ["/login.js", "/style.css", "/icon.svg"];
+
+/// The routes of recent sessions, by the hashes of their tokens.
+#[derive(Default)]
+pub struct Shared(Mutex<HashMap<String, Arc<Routes>>>);
+
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("Shared")
+    }
+}
+
+impl Shared {
+    fn routes(&self, api: &Client, token: &str) -> Result<Arc<Routes>, Error> {
+        let (client, mut recent) = (as_session(api, token)?, self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        if recent.len() >= SESSIONS_MAX {
+            recent.clear();
+        }
+        Ok(Arc::clone(recent.entry(access_model::digest(token)).or_insert_with(|| Arc::new(Routes::new(client)))))
+    }
+}
+
+impl master::DashboardPages for Shared {
+    fn answer(&self, api: Client, visitor: Visitor, request: Request<Bytes>) -> BoxFuture<'_, Response> {
+        Box::pin(async move {
+            let path = if request.method() == Method::GET { request.uri().path() } else { "" };
+            match (visitor, path, dashboard::asset(path)) {
+                (Visitor::Anonymous { has_provider, problem }, "/", _) => {
+                    respond(StatusCode::OK, HTML, dashboard::login_page(has_provider, problem.as_deref()))
+                }
+                (Visitor::User { profile, .. }, "/", _) => respond(StatusCode::OK, HTML, dashboard::frame(&profile())),
+                (Visitor::User { token, profile }, "/kubeconfig", _) => kubeconfig(&profile(), &token),
+                (Visitor::User { .. }, _, Some((media, content))) => respond(StatusCode::OK, media, content),
+                (Visitor::User { token, .. }, ..) => match self.routes(&api, &token) {
+                    Ok(routes) => Box::pin(routes.answer(request.method(), request.uri(), request.body())).await,
+                    Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+                },
+                (_, _, Some((media, content))) if PUBLIC.contains(&path) => respond(StatusCode::OK, media, content),
+                _ => text(StatusCode::UNAUTHORIZED, "log in first"),
+            }
+        })
+    }
+}
+
+/// A kubeconfig with the session's token, for computers without `barque`.
+fn kubeconfig(profile: &Profile, token: &str) -> Response {
+    let mut document = Document::default();
+    entries::add(&mut document, profile, profile.cluster.servers.clone(), json!({"token": token}));
+    let mut response = respond(StatusCode::OK, "application/yaml", document.to_yaml());
+    response
+        .headers_mut()
+        .insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment; filename=barque.kubeconfig"));
+    response
+}

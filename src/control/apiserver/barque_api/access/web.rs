@@ -1,0 +1,204 @@
+//! The entry to the dashboard at a URL: its origin, logins and cookies. The master serves the pages.
+//!
+//! No state is kept here, so any master can take the next request, also in the middle of a login.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use access_model::Session;
+use access_model::dashboard::{CALLBACK, Dashboard, Visitor};
+use access_model::login::{Outcome, Verifier};
+use bytes::Bytes;
+use http::header::{self, COOKIE, HOST, LOCATION, ORIGIN, SET_COOKIE};
+use http::{HeaderMap, HeaderValue, Method, Request};
+use identity::Caller;
+use identity::service_account::ISSUER;
+use objects::Status;
+use registry::access;
+use tokio::time::{Instant, timeout};
+
+use super::{dashboard, login, sessions};
+use crate::access::audit::AuditContext;
+use crate::access::authentication::{Authenticated, Bearer, Rejection};
+use crate::api::Api;
+use crate::context::for_log;
+use crate::errors::unauthorized;
+use crate::http::body::{self, Incoming};
+use crate::http::reply::{self, Response};
+
+/// With this prefix, browsers let no other host set the cookie.
+const SESSION_COOKIE: &str = "__Host-barque-session";
+/// Has the verifier while the person is at the provider.
+const LOGIN_COOKIE: &str = "__Host-barque-login";
+const LOGIN_SECONDS: i64 = 1800;
+const BODY_BYTES_MAX: usize = 16 << 10;
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Answers a request on a connection to the dashboard.
+pub async fn answer(api: Arc<Api>, peer: SocketAddr, request: Request<Incoming>) -> Response {
+    let mut response = route(&api, peer, request).await.unwrap_or_else(|status| text(&status));
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+fn cause(status: &Status) -> String {
+    status.message.trim_start_matches("Unauthorized: ").to_owned()
+}
+
+fn text(status: &Status) -> Response {
+    reply::of(status.code, TEXT, cause(status))
+}
+
+async fn route(api: &Arc<Api>, peer: SocketAddr, request: Request<Incoming>) -> Result<Response, Status> {
+    let off = || Status::new(404, "NotFound", "the dashboard is off: see `barque dashboard enable`");
+    let settings = access::dashboard(&api.store.shared()).ok_or_else(off)?;
+    check_origin(&settings, &request)?;
+    // Traefik replaces a client's own header.
+    if request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "http") {
+        return redirect(&settings.origin());
+    }
+    let (head, body) = request.into_parts();
+    let body = timeout(api.options.request_deadline, body::read(body, BODY_BYTES_MAX)).await;
+    let request = Request::from_parts(head, body.map_err(|_| Status::timeout("the request did not arrive in time"))??);
+    match (request.method(), request.uri().path()) {
+        (&Method::GET, "/login/start") => {
+            let verifier = Verifier::new(base::random::bytes());
+            let response = redirect(&verifier.authorization_url(&login::provider(api)?, &settings.redirect_uri()))?;
+            with_cookie(response, LOGIN_COOKIE, &verifier.0, LOGIN_SECONDS)
+        }
+        (&Method::GET, CALLBACK) | (&Method::POST, "/login" | "/logout") => {
+            audited(api, peer, &settings, &request).await
+        }
+        _ => {
+            let visitor = match session(api, request.headers()).await? {
+                Ok((token, Authenticated { caller, .. })) => {
+                    let api = Arc::clone(api);
+                    Visitor::User { token, profile: Box::new(move || sessions::profile(&api, &caller)) }
+                }
+                Err(problem) => anonymous(api, problem),
+            };
+            Ok(api.cluster.dashboard(visitor, request).await?.map(reply::full))
+        }
+    }
+}
+
+/// Refuses another host, and a request that can change something unless a page of the dashboard has sent it.
+fn check_origin(settings: &Dashboard, request: &Request<Incoming>) -> Result<(), Status> {
+    let (headers, origin) = (request.headers(), settings.origin());
+    let host = request.uri().authority().map(|it| it.as_str()).or_else(|| headers.get(HOST)?.to_str().ok());
+    if host.is_none_or(|host| !host.trim_end_matches(":443").eq_ignore_ascii_case(&settings.host)) {
+        return Err(Status::new(404, "NotFound", format!("the dashboard is at {origin}")));
+    }
+    match headers.get(ORIGIN) {
+        Some(given) if *given == origin => Ok(()),
+        None if request.method() == Method::GET => Ok(()),
+        // After a form at the provider, some browsers name its origin. `state` protects this path.
+        _ if request.method() == Method::GET && request.uri().path() == CALLBACK => Ok(()),
+        _ => Err(Status::new(403, "Forbidden", format!("this request must come from a page of {origin}"))),
+    }
+}
+
+fn anonymous(api: &Api, problem: Option<String>) -> Visitor {
+    let has_provider = access::authentication(&api.store.shared()).is_some_and(|it| it.login.is_some());
+    Visitor::Anonymous { has_provider, problem }
+}
+
+/// The token and the user of the cookie; else why it is not valid, if there is one.
+async fn session(api: &Api, headers: &HeaderMap) -> Result<Result<(String, Authenticated), Option<String>>, Status> {
+    let Some(token) = cookie(headers, SESSION_COOKIE).filter(|token| Session::id_of(token).is_some()) else {
+        return Ok(Err(None));
+    };
+    match api.authenticator.authenticate(&Bearer::new(token), &[ISSUER], Instant::now() + store::DEADLINE).await {
+        Ok(found) => Ok(Ok((token.to_owned(), found))),
+        Err(Rejection::Unavailable(status)) => Err(status),
+        Err(Rejection::Refused(refused)) => Ok(Err(Some(refused.reason))),
+        Err(Rejection::Invalid(reason)) => Ok(Err(Some(reason.to_owned()))),
+    }
+}
+
+/// Answers a login or a logout, with an audit event that has no query.
+async fn audited(
+    api: &Api,
+    peer: SocketAddr,
+    settings: &Dashboard,
+    request: &Request<Bytes>,
+) -> Result<Response, Status> {
+    let (path, deadline) = (request.uri().path(), || Instant::now() + store::DEADLINE);
+    let logged = Request::builder().method(request.method()).uri(path).body(reply::full(Bytes::new()));
+    let mut logged = logged.map_err(Status::internal)?;
+    logged.headers_mut().clone_from(request.headers());
+    let audit = AuditContext::begin(api.options.audit.clone(), peer, &Caller::anonymous(), &logged);
+    let outcome = match path {
+        "/logout" => log_out(api, &audit, request.headers()).await,
+        _ => log_in(api, peer.ip(), &audit, settings, request).await,
+    };
+    let response = match outcome.inspect_err(|status| audit.record_error(status)) {
+        Ok(response) => response,
+        // A page instead of another redirect, so that a login cannot loop.
+        Err(status) if path == CALLBACK => {
+            let mut page = api.cluster.dashboard(anonymous(api, Some(cause(&status))), Request::default()).await?;
+            *page.status_mut() = text(&status).status();
+            page.map(reply::full)
+        }
+        Err(status) => text(&status),
+    };
+    Ok(audit.finish(response, deadline()).await)
+}
+
+async fn log_in(
+    api: &Api,
+    peer: IpAddr,
+    audit: &AuditContext,
+    settings: &Dashboard,
+    request: &Request<Bytes>,
+) -> Result<Response, Status> {
+    let headers = request.headers();
+    // Whoever reaches the API port can forge the header, so the peer has a limit too.
+    let client = headers.get("x-real-ip").and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(peer);
+    api.browser_logins.admit(client)?;
+    api.logins_by_proxy.admit(peer)?;
+    let _permit = api.pending_logins.try_acquire(&peer.to_string()).ok_or_else(crate::errors::too_many)?;
+    audit.request_received(Instant::now() + store::DEADLINE).await?;
+    let (outcome, response) = if request.method() == Method::POST {
+        let secret = String::from_utf8_lossy(request.body());
+        (dashboard::redeem_link(api, client, audit, &secret).await?, reply::of(200, TEXT, ""))
+    } else {
+        let (verifier, query) = (cookie(headers, LOGIN_COOKIE), request.uri().query().unwrap_or_default());
+        let grant = verifier.and_then(|it| Verifier(it.to_owned()).grant(query, &settings.redirect_uri()));
+        let grant = grant.ok_or_else(|| unauthorized("this login was begun elsewhere, or is too old; log in again"))?;
+        let outcome =
+            login::redeem(api, client, audit, grant.map_err(|reason| unauthorized(for_log(&reason)))?).await?;
+        (outcome, with_cookie(redirect("/")?, LOGIN_COOKIE, "", 0)?)
+    };
+    let Outcome::Session { token, expires } = outcome else { return Err(unauthorized("the login is not complete")) };
+    with_cookie(response, SESSION_COOKIE, &token, expires.duration_since(base::clock::now()).as_secs())
+}
+
+async fn log_out(api: &Api, audit: &AuditContext, headers: &HeaderMap) -> Result<Response, Status> {
+    if let Ok((_, Authenticated { caller, proof, .. })) = session(api, headers).await? {
+        audit.set_user(&caller);
+        sessions::end(api, proof.as_ref()).await?;
+    }
+    with_cookie(reply::of(200, TEXT, ""), SESSION_COOKIE, "", 0)
+}
+
+fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    // The cookies of other hosts in the domain need not be ASCII.
+    let pairs = headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    pairs
+        .filter_map(|pair| str::from_utf8(pair.trim_ascii()).ok())
+        .find_map(|it| it.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn with_cookie(mut response: Response, name: &str, value: &str, seconds: i64) -> Result<Response, Status> {
+    let cookie = format!("{name}={value}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Lax");
+    response.headers_mut().append(SET_COOKIE, cookie.try_into().map_err(Status::internal)?);
+    Ok(response)
+}
+
+fn redirect(target: &str) -> Result<Response, Status> {
+    let mut response = reply::of(303, TEXT, "");
+    response.headers_mut().insert(LOCATION, target.try_into().map_err(Status::internal)?);
+    Ok(response)
+}
