@@ -47,9 +47,6 @@ const ACCEPTED_ONLY_HERE: &[&str] = &[
     "uppercase NBF",
 ];
 
-/// The tokens that both accept, and the first group here. kube-apiserver writes this double with an exponent.
-const MAPPED_DIFFERENTLY: &[(&str, &str)] = &[("string(claims.id)", "123456789")];
-
 struct Recording {
     configuration: Configuration,
     keys: KeySet,
@@ -106,10 +103,7 @@ fn verdicts_and_identities_match_kube_apiserver() {
         let matches = match REFUSED_ONLY_HERE.iter().find(|(_, names)| names.contains(&name)) {
             Some((reason, _)) => !expected.is_null() && got.as_ref().is_err_and(|message| message.contains(reason)),
             None if ACCEPTED_ONLY_HERE.contains(&name) => expected.is_null() && got.is_ok(),
-            None => match (MAPPED_DIFFERENTLY.iter().find(|(listed, _)| *listed == name), &got) {
-                (Some((_, group)), Ok(user)) => !expected.is_null() && user != expected && user["groups"][0] == *group,
-                _ => got.as_ref().unwrap_or(&Value::Null) == expected,
-            },
+            None => got.as_ref().unwrap_or(&Value::Null) == expected,
         };
         if !matches {
             failures.push(format!("{name}: kube-apiserver {expected}, Barque {got:?}"));

@@ -105,7 +105,7 @@ pub(super) fn show(value: &Value<'_>) -> Option<String> {
     })
 }
 
-/// The shortest decimal, with an exponent outside of 1e-4 to 1e21: Go's `%g`.
+/// The shortest decimal, with an exponent outside of 1e-4 to 1e6: Go's `%g`.
 pub(super) fn show_double(number: f64) -> String {
     if number.is_nan() {
         return "NaN".into();
@@ -116,7 +116,7 @@ pub(super) fn show_double(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or_default();
-    if (-4..21).contains(&exponent) {
+    if (-4..6).contains(&exponent) {
         return number.to_string();
     }
     let sign = if exponent < 0 { '-' } else { '+' };
