@@ -22,7 +22,7 @@ const SELINUX: &str = "security.selinux";
 
 /// The metadata of a file in the directory with the inode `directory`, without its extended attributes.
 ///
-/// One changed file stores its directory's whole listing again, so what is not restored is made to compress. Whole seconds
+/// One changed file stores its directory's whole listing again, so what is not restored is left out or made to compress. Whole seconds
 /// suffice for the change time, because recent changes are read again. A rename changes that time too, except for the files
 /// in a renamed directory: its inode shows that.
 pub(crate) fn of(found: &fs::Metadata, directory: u64) -> Metadata {
@@ -34,14 +34,14 @@ pub(crate) fn of(found: &fs::Metadata, directory: u64) -> Metadata {
         mode: Some(special.chain(kind).fold(found.mode() & 0o777, |mode, (_, bit)| mode | bit)),
         mtime: time(found.mtime(), found.mtime_nsec()),
         // The access time and the device would change every directory's tree with each backup.
-        atime: time(found.mtime(), 0),
+        atime: None,
         device_id: if is_linked { found.dev() } else { 0 },
         ctime: time(found.ctime(), 0),
         uid: Some(found.uid()),
         gid: Some(found.gid()),
         inode: if found.is_file() && !is_linked { directory } else { found.ino() },
         size: if found.is_file() { found.len() } else { 0 },
-        links: if found.is_dir() { 0 } else { found.nlink() },
+        links: if is_linked { found.nlink() } else { 0 },
         ..Metadata::default()
     }
 }
