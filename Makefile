@@ -88,7 +88,7 @@ phase-scripts:
 	$(MYPY)/control_plane tests/control_plane
 	$(MYPY)/machines tests/machines
 	$(MYPY)/stories tests/stories
-	$(MYPY)/login tests/api/login
+	$(MYPY)/login tests/harness/login
 
 phase-clippy:
 	cargo clippy --locked --workspace --all-targets -- -D warnings -D clippy::large_futures

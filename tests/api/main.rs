@@ -10,4 +10,5 @@ mod insight;
 mod kubectl;
 mod overload;
 mod streams;
+mod team;
 mod workloads;

@@ -1,6 +1,7 @@
 //! Benchmarks: Barque's control plane beside Kubernetes' and etcd, large clusters of hollow nodes, container starts
 //! beside Swarm's, the pod network, and volumes. docs/benchmarks.md describes them.
 
+mod access;
 mod api;
 mod autoscaling;
 mod backups;
@@ -91,6 +92,8 @@ enum What {
     Policies(policies::Arguments),
     /// What a claim adds to the start of a pod, and PostgreSQL on a volume; needs Docker and root
     Volumes(volumes::Volumes),
+    /// Gets with a session or an ID token among many revocations, and how soon a revocation holds
+    Access(access::Arguments),
     /// Backups and restores beside restic, on one S3 server
     Backups(backups::Backups),
     /// The time from a tripled load until an autoscaler has more pods running; needs Docker
@@ -137,6 +140,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Eviction(arguments)) => eviction::measure(arguments),
         Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
         Some(What::Footprint(arguments)) => footprint::measure(arguments),
+        Some(What::Access(arguments)) => access::measure(arguments),
         Some(What::Top(arguments)) => top::measure(arguments),
         Some(What::Insight(arguments)) => insight::measure(arguments),
         Some(What::Network(network)) => network::measure(network),

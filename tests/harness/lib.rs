@@ -4,6 +4,7 @@
 //! Both are built on [`fixture`]. The harness runs the `barque` binary and links neither a master nor an agent, so a
 //! change to those does not rebuild it.
 
+pub mod browser;
 mod cluster;
 mod error;
 pub mod etcd;
@@ -12,6 +13,7 @@ pub mod fixture;
 pub mod hosts;
 mod image;
 pub mod load;
+pub mod login;
 pub mod network;
 mod probe;
 pub mod registry;

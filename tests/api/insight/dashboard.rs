@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use harness::browser::{Browser, ENTER, exchange, isolate_network};
 use harness::fixture::Process;
 use nix::sys::signal::Signal;
 use serde_json::json;
 use testkit::require;
 
-use crate::insight::browser::{Browser, ENTER, exchange, isolate_network};
 use crate::insight::site::{BARQUE, Site, ingress, merged, object, script, service, why, with, workload};
 
 const MARKUP: &str =

@@ -1,6 +1,5 @@
 //! `barque why`, `plan`, `history`, `undelete` and `dashboard` on real clusters.
 
-mod browser;
 mod causes;
 mod dashboard;
 mod history;

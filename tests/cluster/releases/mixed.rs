@@ -214,17 +214,26 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     let cluster = Cluster::for_failover(&old, Shape { nodes: 2, ..SHAPE }).expect("a cluster of that release");
     let load = Load::start(&cluster);
 
+    let master = cluster.dir().join("master-1");
+    let of_administrator =
+        harness::fixture::run(Command::new(&old).args(["kubeconfig", "--servers", "127.0.0.1:1", "--dir"]).arg(master))
+            .expect("a kubeconfig");
+    let issued_by_old =
+        [cluster.administer("kubeconfig --user alice --role view").expect("a kubeconfig"), of_administrator];
+
     // A new master and a new agent join under an old leader. Then the others are upgraded.
     let cluster = cluster.with_program(new);
     assert_undelete_refuses_to_omit_a_claim(new, &cluster);
     join_master_and_agent(&cluster, env!("CARGO_PKG_VERSION"));
     write(&cluster, "one");
     assert_masters_agree(&cluster, &load);
+    assert_access_needs_a_finished_upgrade(&cluster);
     assert_eq!(follow(new, &cluster).len(), 3, "two masters and an agent differ in their release alone");
     undelete_settings(new, &cluster, "one");
 
     let plan = until("a plan", || upgrade(new, &cluster, "check"));
     assert_eq!(plan["next"]["step"], "finish", "{plan}");
+    assert_access_needs_a_finished_upgrade(&cluster);
 
     // An old master and an old agent join under a new leader. Then the others go back, on what they have written.
     let cluster = cluster.with_program(&old);
@@ -244,6 +253,30 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     assert_intact(&cluster, "barque_state_comparisons_total");
     let cluster = assert_cannot_return(cluster, &old, new);
     load.end(&cluster);
+    assert_unknown_certificates_are_revoked(&cluster, &issued_by_old);
+}
+
+fn assert_access_needs_a_finished_upgrade(cluster: &Cluster) {
+    for line in
+        ["revoke user/alice", "auth oidc --issuer https://127.0.0.1:1 --client-id c", "dashboard enable --host d"]
+    {
+        let refusal = cluster.administer(line).expect_err(line).to_string();
+        assert!(refusal.contains("run `barque upgrade finish`"), "{refusal}");
+    }
+}
+
+/// The kubeconfigs are those of alice and of an administrator, which were never used.
+fn assert_unknown_certificates_are_revoked(cluster: &Cluster, kubeconfigs: &[String; 2]) {
+    let listed = cluster.administer("access").expect("a list");
+    assert!(listed.contains("Users with roles but no known credential: alice."), "{listed}");
+    let (path, own) = (cluster.dir().join("old"), client::Kubeconfig::load(&cluster.kubeconfig()).expect("a file"));
+    for (kubeconfig, user) in kubeconfigs.iter().zip(["alice", "admin"]) {
+        cluster.administer(&format!("revoke user/{user} --force")).expect("a revocation");
+        let credential = client::Kubeconfig::parse(kubeconfig).expect("a kubeconfig").credential;
+        client::Kubeconfig { credential, ..own.clone() }.save(&path).expect("a file");
+        let refusal = format!("{:?}", kubectl(&path, "get --raw /api"));
+        assert!(refusal.contains(&format!("the certificate of {user} was revoked")), "{refusal}");
+    }
 }
 
 /// Its log entry is above that release's limit for a message, so only a lone master could commit it.

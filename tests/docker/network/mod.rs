@@ -3,6 +3,7 @@
 
 mod charts;
 mod custom_dns;
+mod dashboard;
 mod deaths;
 mod encryption;
 mod entrances;

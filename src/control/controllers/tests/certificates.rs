@@ -1,6 +1,8 @@
 //! Tests of CertificateSigningRequests: automatic approvals, and what is never signed.
 
+use access_model::Revocation;
 use identity::{KeyRequest, signers};
+use registry::access::records;
 
 use super::*;
 
@@ -64,5 +66,38 @@ async fn node_certificate_cannot_include_the_kubernetes_service_ip() {
     world.until("its own is signed", |world| world.value(&own).unwrap()["status"]["certificate"].is_string()).await;
     world.until("the other is refused", |world| world.condition(&of_api, "Failed") == "True").await;
     assert!(world.value(&of_api).unwrap()["status"].get("certificate").is_none());
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_from_around_a_revocation_are_not_signed_and_expired_revocations_are_deleted() {
+    let (world, now, minutes) = (World::start(&[]).await, base::clock::now(), Duration::from_mins);
+    let (user, at) = ("system:node:n9", now - minutes(10));
+    let revocation = |user: &str, expires| Revocation { user: user.into(), at, expires, ..Revocation::default() };
+    let level = objects::records::level::record(state::level::ACCESS_RECORDS, "u", now).unwrap();
+    world.put(vec![
+        Change::Put { key: objects::records::level::record_key(), object: Arc::new(level) },
+        records::put(&revocation(user, now + minutes(60))).unwrap(),
+        records::put(&revocation("gone", now)).unwrap(),
+    ]);
+    let kind = kind::by_kind("certificates.k8s.io/v1", "CertificateSigningRequest").unwrap();
+    for (name, created, is_signed) in
+        [("before", at - minutes(1), false), ("lagging", at + Duration::from_secs(5), false), ("later", now, true)]
+    {
+        let request = STANDARD.encode(KeyRequest::for_agent("n9", false).unwrap().request_pem());
+        let value = json!({"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest",
+            "metadata": {"name": name, "uid": name, "creationTimestamp": time::format(created)},
+            "spec": {"request": request, "signerName": signers::KUBELET_CLIENT, "username": user,
+                "groups": ["system:nodes"], "usages": ["digital signature", "client auth"]}});
+        let key = Key::new(kind.resource(), "", name);
+        world.put(vec![Change::Put { key: key.clone(), object: Arc::new(Object::new(kind, &value).unwrap()) }]);
+        let has_certificate = |world: &World| world.value(&key).unwrap()["status"]["certificate"].is_string();
+        world.until(name, |world| has_certificate(world) || world.condition(&key, "Failed") == "True").await;
+        assert_eq!(has_certificate(&world), is_signed, "{name}");
+    }
+    let exists =
+        |world: &World, user| world.value(&records::key::<Revocation>(&Revocation::name_of(user, None))).is_some();
+    world.until("the expired revocation is deleted", |world| !exists(world, "gone")).await;
+    assert!(exists(&world, user));
     world.stop().await;
 }

@@ -329,6 +329,9 @@ async fn system_objects(cluster: &mut Cluster) {
     ] {
         cluster.create(object);
     }
+    let expired =
+        access_model::Revocation { user: "gone".into(), by: "x".repeat(OBJECT_BYTES_MAX - 4096), ..Default::default() };
+    cluster.world.put(vec![registry::access::records::put(&expired).unwrap()]);
     let roles = "clusterroles.rbac.authorization.k8s.io";
     for (resource, namespace, name, lost) in [
         (roles, "", "cluster-admin", "rules"),

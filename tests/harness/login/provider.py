@@ -103,7 +103,8 @@ class UserAgent:
 
     def __init__(self, folder: Path) -> None:
         settings = json.loads((folder / "settings.json").read_text())
-        self.api = f"https://127.0.0.1:{settings['port']}/api"
+        self.address: str = settings["address"]
+        self.api = f"https://{self.address}:{settings['port']}/api"
         self.issuer = f"{self.api}/oidc"
         self.redirect_uris: list[str] = settings["redirect_uris"]
         self.tls = ssl.create_default_context(cafile=folder / "ca.pem")
@@ -111,8 +112,8 @@ class UserAgent:
 
     def request(self, method: str, url: str, body: str | None = None, content_type: str = "") -> Response:
         parts = urlsplit(url)
-        if parts.hostname not in ("127.0.0.1", "localhost", "::1"):
-            raise Failure(f"not a loopback URL: {url}")
+        if parts.hostname not in (self.address, "localhost"):
+            raise Failure(f"neither the provider nor localhost: {url}")
         headers = {"Content-Type": content_type} if content_type else {}
         if self.cookies and url.startswith(self.api):
             headers["Cookie"] = "; ".join(f"{name}={value}" for name, value in self.cookies.items())
@@ -150,7 +151,7 @@ class UserAgent:
         return response.location
 
 
-def create_certificates(folder: Path) -> None:
+def create_certificates(folder: Path, address: str) -> None:
     request = "req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 365"
     openssl(
         f"{request} -subj /CN=provider-ca -keyout ca.key -out ca.pem -addext basicConstraints=critical,CA:TRUE"
@@ -160,7 +161,7 @@ def create_certificates(folder: Path) -> None:
     openssl(
         f"{request} -subj /CN=localhost -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key"
         " -addext basicConstraints=critical,CA:FALSE -addext extendedKeyUsage=serverAuth"
-        " -addext subjectAltName=IP:127.0.0.1,DNS:localhost",
+        f" -addext subjectAltName=IP:{address},DNS:localhost",
         folder,
     )
 
@@ -242,12 +243,12 @@ def store_plugin(folder: Path, issuer: str) -> None:
         )
 
 
-def write_configuration(folder: Path, port: int) -> Path:
+def write_configuration(folder: Path, address: str, port: int) -> Path:
     modules = PACKAGE / "usr/lib/glewlwyd"
     settings = {
         "port": port,
-        "bind_address": "127.0.0.1",
-        "external_url": f"https://127.0.0.1:{port}",
+        "bind_address": address,
+        "external_url": f"https://{address}:{port}",
         "api_prefix": "api",
         "login_url": "login.html",
         "static_files_path": f"{folder}/webapp/",
@@ -298,21 +299,23 @@ def register_clients(admin: UserAgent, is_new: bool) -> None:
             admin.call("PUT", f"/client/{name}", client)
 
 
-def serve(folder: Path, port: int, redirect_uris: list[str]) -> None:
+def serve(folder: Path, address: str, port: int, redirect_uris: list[str]) -> None:
     program, log, initialized = PACKAGE / "usr/bin/glewlwyd", folder / "glewlwyd.log", folder / "initialized"
     if not program.is_file():
         raise Failure(f"failed to find {program}: run 'tests/tools/install.sh test' to download it")
     is_new = not initialized.exists()
     if is_new:
         folder.mkdir(parents=True, exist_ok=True)
-        create_certificates(folder)
+        create_certificates(folder, address)
         create_signing_key(folder)
         create_database(folder)
         copy_web_app(folder)
-    (folder / "settings.json").write_text(json.dumps({"port": port, "redirect_uris": redirect_uris}))
+    (folder / "settings.json").write_text(
+        json.dumps({"address": address, "port": port, "redirect_uris": redirect_uris})
+    )
     admin = UserAgent(folder)
     store_plugin(folder, admin.issuer)
-    server = start_child([str(program), f"--config-file={write_configuration(folder, port)}"], log)
+    server = start_child([str(program), f"--config-file={write_configuration(folder, address, port)}"], log)
 
     def exit_failure() -> Failure:
         return Failure(f"Glewlwyd exited with status {server.returncode}:\n{log.read_text()[-2000:]}")
@@ -389,6 +392,7 @@ def main() -> None:
         return command
 
     command = add_command("serve", "print the issuer and the path of the CA as JSON, and run until killed")
+    command.add_argument("--address", default="127.0.0.1", help="of loopback, or of a test's network namespace")
     command.add_argument("--port", type=int, required=True)
     command.add_argument("--redirect-uri", action="append", help="default: those of barque login")
     command = add_command("token", "print an ID token from the code flow")
@@ -404,7 +408,7 @@ def main() -> None:
     folder = options.folder.resolve()
     match options.command:
         case "serve":
-            serve(folder, options.port, options.redirect_uri or DEFAULT_REDIRECT_URIS)
+            serve(folder, options.address, options.port, options.redirect_uri or DEFAULT_REDIRECT_URIS)
         case "token":
             print(token(folder, options.user, options.client))
         case "browse":

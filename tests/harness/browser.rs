@@ -7,10 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use base64::Engine;
-use harness::fixture::Process;
 use serde_json::{Value, json};
 use testkit::precondition::is_root;
 use testkit::{Observation, PATIENCE, Wait};
+
+use crate::fixture::Process;
 
 /// The key of an element's id in WebDriver.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
@@ -25,7 +26,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// create and delete interfaces all the time.
 pub fn isolate_network() {
     if is_root() {
-        harness::network::place::enter_new().expect("a network namespace");
+        crate::network::place::enter_new().expect("a network namespace");
     }
 }
 
@@ -52,6 +53,7 @@ pub fn exchange(address: &str, head: &str, body: &str) -> (String, String) {
     (head, String::from_utf8(body).expect("text"))
 }
 
+/// A browser. Its methods panic when they fail.
 pub struct Browser {
     address: String,
     session: String,
@@ -61,6 +63,11 @@ pub struct Browser {
 impl Browser {
     /// A browser that resolves no names, with its files in `folder`.
     pub fn start(driver: &Path, folder: &Path) -> Self {
+        Self::resolving(driver, folder, "EXCLUDE 127.0.0.1")
+    }
+
+    /// The same with these rules for Chromium's resolver. It accepts any certificate.
+    pub fn resolving(driver: &Path, folder: &Path, rules: &str) -> Self {
         let mut command = Command::new(driver);
         command.arg("--port=0").env("HOME", folder).env("TMPDIR", folder);
         let driver = Process::start(&mut command, &folder.join("chromedriver.log")).expect("chromedriver");
@@ -69,9 +76,10 @@ impl Browser {
         });
         let flags = "--headless --no-sandbox --disable-gpu --disable-dev-shm-usage --no-proxy-server --hide-scrollbars \
                      --disable-background-networking --disable-component-update --disable-crash-reporter";
-        let flags: Vec<&str> =
-            flags.split(' ').chain(["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]).collect();
-        let wanted = json!({"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "SEVERE"}});
+        let rules = format!("--host-resolver-rules={rules}, MAP * ~NOTFOUND");
+        let flags: Vec<&str> = flags.split(' ').chain([&*rules]).collect();
+        let wanted = json!({"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "SEVERE"},
+            "acceptInsecureCerts": true});
         let mut browser =
             Self { address: format!("127.0.0.1:{port}"), session: "/session".to_owned(), _driver: driver };
         let session = browser.post("", &json!({"capabilities": {"alwaysMatch": wanted}})).expect("a session");
@@ -91,10 +99,12 @@ impl Browser {
         self.call("POST", path, &body.to_string())
     }
 
+    /// Loads a page.
     pub fn open(&self, url: &str) {
         self.post("/url", &json!({"url": url})).expect("a page");
     }
 
+    /// Runs a script, and returns its result.
     pub fn run(&self, script: &str) -> Value {
         self.post("/execute/sync", &json!({"script": script, "args": []})).expect("a result")
     }
@@ -102,8 +112,9 @@ impl Browser {
     /// Waits until the visible text of the page has these words, and returns all of it.
     #[track_caller]
     pub fn wait_for(&self, words: &str) -> String {
+        let script = json!({"script": "return document.body.innerText", "args": []});
         until_paced(words, || {
-            let text = self.run("return document.body.innerText").as_str().unwrap_or_default().to_owned();
+            let text = self.post("/execute/sync", &script)?.as_str().unwrap_or_default().to_owned();
             if text.contains(words) { Ok(text) } else { Err(text) }
         })
     }
@@ -162,6 +173,12 @@ impl Browser {
         }
     }
 
+    /// The cookies of the page, with their attributes.
+    pub fn cookies(&self) -> Value {
+        self.call("GET", "/cookie", "").expect("cookies")
+    }
+
+    /// The window as PNG.
     pub fn screenshot(&self) -> Vec<u8> {
         let png = self.call("GET", "/screenshot", "").expect("a screenshot");
         base64::engine::general_purpose::STANDARD.decode(png.as_str().expect("text")).expect("base64")

@@ -1,0 +1,77 @@
+//! Tests of the validity of credentials where clocks differ.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use access_model::{
+    Authentication, Certificate, IdToken, KnownCertificate, Login, Record, Revocation, Session, Source,
+};
+use jiff::Timestamp;
+use objects::records::authorities::{self, Authorities};
+use serde_json::json;
+use state::{Change, Command, Origin, RequestId, State, Transaction};
+
+use super::{Proof, records};
+
+fn apply(state: &mut State, change: Change) {
+    let (index, origin) = (state.revision().0 + 1, Origin::Client("test".into()));
+    let id = RequestId(index.into());
+    let transaction = Transaction { id, origin, at_ms: 0, preconditions: Vec::new(), changes: vec![change] };
+    state.apply(index, &Command::Transact(vec![transaction])).unwrap();
+}
+
+fn put(state: &mut State, record: &impl Record) {
+    apply(state, records::put(record).unwrap());
+}
+
+fn session(state: &mut State, id: &str, issued: Timestamp) -> Proof {
+    let source = Source::Login { generation: "g".into(), code: id.into() };
+    let fields = json!({"id": id, "user": "a", "groups": [], "extra": {}, "source": source, "issued": issued,
+        "expires": issued + Session::LIFETIME});
+    let session: Session = serde_json::from_value(fields).unwrap();
+    put(state, &session);
+    Proof::Session(Arc::new(session))
+}
+
+#[test]
+fn order_of_the_log_decides_for_recorded_credentials_and_the_time_of_issue_for_others() {
+    let (state, now, hour) = (&mut State::default(), base::clock::now(), Duration::from_hours(1));
+    let (issuer, client_id, generation) = ("i".into(), "c".into(), "g".into());
+    let login = Some(Login { issuer, client_id, scopes: Vec::new(), session_seconds: 60, generation });
+    put(state, &Authentication { configuration: json!({"jwt": [{"issuer": {"url": "i"}}]}), login });
+    let certificate =
+        |serial: &str, issued| Certificate { serial: serial.into(), user: "a".into(), issued, ..Default::default() };
+    let token =
+        |issued| Proof::IdToken(Arc::new(IdToken { user: "a".into(), issuer: "i".into(), issued, expires: now }));
+
+    put(state, &KnownCertificate { certificate: certificate("known", now + hour), first_used_from: None });
+    let earlier = session(state, "earlier", now + hour);
+    assert_eq!(earlier.check(state), Ok(()));
+    put(state, &Revocation { user: "a".into(), at: now, ..Revocation::default() });
+    let later = session(state, "later", now - hour);
+    for (proof, is_valid) in [
+        (Proof::Certificate(certificate("known", now + hour).into()), false),
+        (Proof::Certificate(certificate("unknown", now).into()), false),
+        (Proof::Certificate(certificate("replacement", now + Duration::from_secs(1)).into()), true),
+        (token(Timestamp::UNIX_EPOCH), false),
+        (token(now + Duration::from_secs(1)), true),
+        (earlier, false),
+        (later.clone(), true),
+        (session(state, "expired", now - Session::LIFETIME), false),
+    ] {
+        assert_eq!(proof.check(state).is_ok(), is_valid, "{proof:?}");
+    }
+
+    let visits = |state: &State| {
+        let before = state.visits();
+        later.check(state).unwrap();
+        state.visits() - before
+    };
+    let among_few = visits(state);
+    (0..200).for_each(|user| put(state, &Revocation { user: user.to_string(), ..Revocation::default() }));
+    assert_eq!(visits(state), among_few);
+
+    let replaced = Authorities { fingerprint: "f".into(), replacing: false, signing_key: "k".into() };
+    apply(state, Change::Put { key: authorities::record_key(), object: replaced.record("u", now).unwrap().into() });
+    assert!(later.check(state).unwrap_err().contains("keys were replaced"));
+}
