@@ -668,6 +668,9 @@ pub struct KubeconfigArgs {
     /// administrator's kubeconfig, signed with the keys in --dir [default: the cluster's API address, then its masters]
     #[arg(long, value_delimiter = ',')]
     pub servers: Vec<String>,
+    /// User name of the administrator, by which the audit log and `barque revoke` know it [default: admin]
+    #[arg(long, value_name = "NAME", value_parser = flags::user_name, conflicts_with_all = ["user", "update"])]
+    pub admin_name: Option<String>,
     /// Data directory of a master on this machine
     #[arg(long, default_value = "/var/lib/barque/master")]
     pub dir: PathBuf,

@@ -38,7 +38,7 @@ pub struct RevokeArgs {
 /// `barque auth`.
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
-    /// Accept the users of an OIDC provider. Their names and groups get the prefix "oidc:"
+    /// Accept the users of an OIDC provider. Their names and groups get the prefix "oidc:". A repeated run keeps what it does not name
     Oidc(OidcArgs),
     /// Replace all issuers by those in an AuthenticationConfiguration
     Apply {
@@ -70,9 +70,9 @@ pub struct OidcArgs {
     /// The client that is registered at the provider; the audience of its ID tokens
     #[arg(long, value_name = "ID")]
     pub client_id: String,
-    /// The claim with the user name. Choose one that users cannot change
-    #[arg(long, value_name = "CLAIM", default_value = "sub")]
-    pub username_claim: String,
+    /// The claim with the user name. Choose one that users cannot change [default: as before, else sub]
+    #[arg(long, value_name = "CLAIM")]
+    pub username_claim: Option<String>,
     /// The claim with the user's groups
     #[arg(long, value_name = "CLAIM")]
     pub groups_claim: Option<String>,
@@ -117,9 +117,9 @@ pub struct LoginArgs {
     /// The kubeconfig to add the cluster to [default: the first file of $KUBECONFIG, else ~/.kube/config]
     #[arg(long)]
     pub kubeconfig: Option<PathBuf>,
-    /// Act as kubectl's credential plugin: print the session, after a login if it has ended
-    #[arg(long, requires = "ca_hash", conflicts_with = "kubeconfig")]
-    pub exec_credential: bool,
+    /// Act as kubectl's credential plugin: print the session of this name, after a login if it has ended
+    #[arg(long, value_name = "NAME", requires = "ca_hash", conflicts_with = "kubeconfig")]
+    pub exec_credential: Option<String>,
 }
 
 /// `barque logout`.
@@ -143,7 +143,7 @@ pub struct ChangeArgs {
     /// Only check the settings and the provider
     #[arg(long)]
     pub dry_run: bool,
-    /// Also if that may lock you out, or drops validation rules
+    /// Also if that may lock you out
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

@@ -25,7 +25,7 @@ pub async fn run(command: AuthCommand) -> Result<(), Error> {
             let ca = args.ca_file.as_deref().map(request::read_text).transpose()?;
             let client = request::connect(&args.change.options)?;
             let former: AuthenticationStatus = request::get(&client, AUTHENTICATION).await?;
-            let configuration = with_issuer(former.settings.as_ref(), &args, ca)?;
+            let configuration = with_issuer(former.settings.as_ref(), &args, ca);
             let settings = with_login(configuration, former.settings, Some(args.client_id), &args.login)?;
             enable(&client, settings, &args.login, &args.change).await
         }
@@ -41,35 +41,36 @@ pub async fn run(command: AuthCommand) -> Result<(), Error> {
 }
 
 /// The configuration with this issuer in the place of the one for logins. Others, such as those of CI systems, stay.
-fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<String>) -> Result<Value, Error> {
-    let mut entry = json!({
-        "issuer": {"url": args.issuer, "audiences": [args.client_id]},
-        "claimMappings": {"username": {"claim": args.username_claim, "prefix": PREFIX}},
-    });
+fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<String>) -> Value {
+    // What no flag names stays as it is.
+    let mut entry = former.and_then(|former| former.issuer(&args.issuer)).cloned().unwrap_or_default();
+    entry["issuer"]["url"] = json!(args.issuer);
+    if !has_audience(&entry, &args.client_id) {
+        entry["issuer"]["audiences"] = json!([args.client_id]);
+    }
+    if let Some(claim) = args.username_claim.as_deref().or(entry["claimMappings"].is_null().then_some("sub")) {
+        entry["claimMappings"]["username"] = json!({"claim": claim, "prefix": PREFIX});
+    }
     if let Some(ca) = ca {
         entry["issuer"]["certificateAuthority"] = json!(ca);
     }
     if let Some(claim) = &args.groups_claim {
         entry["claimMappings"]["groups"] = json!({"claim": claim, "prefix": PREFIX});
     }
-    if !args.required_claim.is_empty() {
-        let rules = args.required_claim.iter().map(|(claim, value)| json!({"claim": claim, "requiredValue": value}));
-        entry["claimValidationRules"] = rules.collect();
-    }
-    let rules = |entry: &Value| -> Vec<Value> {
-        let lists = ["claimValidationRules", "userValidationRules"].map(|list| entry[list].as_array().cloned());
-        lists.into_iter().flatten().flatten().collect()
-    };
-    let before = former.and_then(|former| former.issuer(&args.issuer)).map(rules).unwrap_or_default();
-    if let Some(lost) = before.iter().find(|rule| !args.change.force && !rules(&entry).contains(rule)) {
-        return Err(Error::Access(format!(
-            "this would drop the issuer's rule {lost}. Edit the output of `barque auth show` and apply it, or add --force"
-        )));
+    for (claim, value) in &args.required_claim {
+        let others =
+            entry["claimValidationRules"].as_array().into_iter().flatten().filter(|rule| rule["claim"] != *claim);
+        entry["claimValidationRules"] =
+            others.cloned().chain([json!({"claim": claim, "requiredValue": value})]).collect();
     }
     let replaced = [Some(args.issuer.as_str()), former.and_then(|former| Some(former.login.as_ref()?.issuer.as_str()))];
     let others = former.into_iter().flat_map(Authentication::issuers).filter(|(url, _)| !replaced.contains(&Some(url)));
     let jwt: Vec<Value> = [entry].into_iter().chain(others.map(|(_, other)| other.clone())).collect();
-    Ok(json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt}))
+    json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt})
+}
+
+fn has_audience(entry: &Value, client_id: &str) -> bool {
+    entry["issuer"]["audiences"].as_array().is_some_and(|all| all.contains(&json!(client_id)))
 }
 
 fn read_configuration(path: &Path) -> Result<Value, Error> {
@@ -93,10 +94,8 @@ fn with_login(
     let former = former.and_then(|former| former.login).filter(|login| settings.issuer(&login.issuer).is_some());
     let mut login = match (client_id, former) {
         (Some(client_id), former) => {
-            let has_client = |entry: &Value| {
-                entry["issuer"]["audiences"].as_array().is_some_and(|all| all.contains(&json!(client_id)))
-            };
-            let issuer = settings.issuers().find(|(_, entry)| has_client(entry)).map(|(url, _)| url.to_owned());
+            let issuer =
+                settings.issuers().find(|(_, entry)| has_audience(entry, &client_id)).map(|(url, _)| url.to_owned());
             let issuer = issuer.ok_or_else(|| Error::Usage(format!("no issuer has the audience {client_id:?}")))?;
             let (scopes, session_seconds) =
                 former.map_or((Vec::new(), Session::LIFETIME.as_secs()), |it| (it.scopes, it.session_seconds));

@@ -67,6 +67,14 @@ pub async fn install() -> Result<Installed, Error> {
     let mut addresses = member::distinct_addresses(servers(&member))?;
     if !addresses.is_empty() {
         let views = survey(&addresses, &identity.trust, identity.credential.clone()).await?;
+        if let Some(refusal) =
+            views.iter().find_map(|(.., view)| view.as_ref().err().filter(|it| it.contains("was revoked")))
+        {
+            return Err(Error::Access(format!(
+                "the new kubeconfig would be refused ({refusal}). If this machine's clock is before that time, wait, or \
+                 use `barque kubeconfig --admin-name NAME --servers HOST:PORT`"
+            )));
+        }
         addresses.extend(api_address::in_views(&views));
     }
     let embedded = Entries {

@@ -34,6 +34,7 @@ const ID_LETTERS: usize = 8;
 /// Prints the kubeconfig.
 pub fn run(args: KubeconfigArgs) -> Result<(), Error> {
     let (authority, credential) = master::administrator(&args.dir)?;
+    let credential = args.admin_name.as_deref().map_or(Ok(credential), |name| authority.administrator(name))?;
     let cluster = master::cluster_id(&args.dir).unwrap_or_default();
     let servers = args.servers.iter().enumerate().map(|(position, address)| {
         let name = if position == 0 { args.name.clone() } else { format!("{}-{}", args.name, position + 1) };

@@ -34,6 +34,9 @@ const JOINS_BURST: f64 = 50.0;
 const LOGINS_PER_SECOND: f64 = 5.0;
 const LOGINS_BURST: f64 = 50.0;
 const PENDING_LOGINS_MAX: usize = 64;
+/// Fewer than the streams of the one connection on which the dashboard calls the API.
+const DASHBOARD_REQUESTS_MAX: usize = 192;
+const DASHBOARD_REQUESTS_PER_USER_MAX: usize = 12;
 /// Most concurrent heartbeats. They have a limit of their own: a busy API must not make nodes look dead.
 const HEARTBEATS_MAX: usize = 8192;
 /// Most concurrent heartbeats of one node.
@@ -65,7 +68,7 @@ pub struct Api {
     pub heartbeat_interval: store::HeartbeatInterval,
     /// The states of lists that are being read in pages.
     pub paged_states: PagedStates,
-    /// When the last successful quorum check of a watch began.
+    /// When the last successful quorum check began.
     quorum_checked: Mutex<Option<Instant>>,
     backlog: Backlog,
     documents: DocumentCache,
@@ -82,6 +85,8 @@ pub struct Api {
     /// The same for the dashboard, by the browser's address and by that of the Ingress controller.
     pub browser_logins: RateByAddress,
     pub logins_by_proxy: RateByAddress,
+    /// Limits the pages and actions of the dashboard that are under way, by user.
+    pub dashboard_requests: Limiter,
     /// Limits those that wait for the identity provider, by address.
     pub pending_logins: Limiter,
 }
@@ -158,6 +163,7 @@ impl Api {
             logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
             browser_logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
             logins_by_proxy: RateByAddress::new(10.0 * LOGINS_PER_SECOND, 10.0 * LOGINS_BURST),
+            dashboard_requests: Limiter::new(DASHBOARD_REQUESTS_MAX).for_nodes(DASHBOARD_REQUESTS_PER_USER_MAX),
             pending_logins: Limiter::new(PENDING_LOGINS_MAX),
             options,
             cluster,
@@ -212,18 +218,23 @@ impl Api {
         self.backlog.admit(&target.kind.resource(), &target.namespace).inspect_err(|_| self.metrics.refused())
     }
 
-    /// Whether this master has a quorum, for the periodic check of watches. They share a recent positive answer.
+    /// Whether this master has a quorum, for the periodic check of watches.
     pub async fn has_quorum(&self) -> bool {
+        self.confirm_recent(Instant::now() + store::DEADLINE).await.is_ok()
+    }
+
+    /// Waits until this master's state is at most a second old. Callers share a recent confirmation.
+    ///
+    /// # Errors
+    /// As [`Store::fresh`].
+    pub async fn confirm_recent(&self, deadline: Instant) -> Result<(), store::Error> {
         let last = || self.quorum_checked.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if last().is_some_and(|at| now.duration_since(at) < self.options.bookmark_every / 60) {
-            return true;
-        }
-        let confirmed = self.store.fresh(now + store::DEADLINE).await.is_ok();
-        if confirmed {
+        if last().is_none_or(|at| now.duration_since(at) >= self.options.bookmark_every / 60) {
+            self.store.fresh(deadline).await?;
             *last() = Some(now);
         }
-        confirmed
+        Ok(())
     }
 
     /// Limits the rate of join requests.

@@ -77,11 +77,31 @@ impl RequestContext {
     /// Reads the body, and checks the credential again: a client can delay its body until after a revocation.
     ///
     /// # Errors
-    /// 401; and as [`body::read`].
+    /// As [`body::read`] and [`Self::confirm_credential`].
     pub async fn read_body(&self, body: Incoming, bytes_max: usize) -> Result<Bytes, Status> {
         let bytes = body::read(body, bytes_max).await?;
-        self.proof.iter().try_for_each(|proof| proof.check(&self.api.store.shared())).map_err(errors::unauthorized)?;
-        Ok(bytes)
+        self.confirm_credential().await.map(|()| bytes)
+    }
+
+    /// Checks the credential against a recent state, before a write. A master that was cut off would otherwise pass on the
+    /// waiting requests of a revoked user once it is back.
+    ///
+    /// # Errors
+    /// 401; 503 without a quorum.
+    pub async fn confirm_credential(&self) -> Result<(), Status> {
+        if self.proof.is_some() {
+            let confirmed = self.api.confirm_recent(self.store_deadline()).await;
+            confirmed.map_err(|error| errors::read(error, &"credentials".into()))?;
+        }
+        self.check_credential()
+    }
+
+    /// Checks the credential against this master's state.
+    ///
+    /// # Errors
+    /// 401.
+    pub fn check_credential(&self) -> Result<(), Status> {
+        self.proof.iter().try_for_each(|proof| proof.check(&self.api.store.shared())).map_err(errors::unauthorized)
     }
 
     /// Ends when an upgraded connection must: the server stops, or the credential is revoked.

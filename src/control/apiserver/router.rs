@@ -59,8 +59,11 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
     let _inflight = api.metrics.inflight();
     let encoding = ResponseEncoding::of(&request);
     let audit = AuditContext::begin(api.options.audit.clone(), from, &caller, &request);
-    let response = match dispatch(Arc::clone(&api), from, caller, request, &mut summary, &audit).await {
-        Ok(response) => api.revocations.guard(summary.proof.as_ref(), response),
+    let revision = api.store.shared().revision();
+    let outcome = dispatch(Arc::clone(&api), from, caller, request, &mut summary, &audit).await;
+    let response = match outcome.and_then(|response| api.revocations.guard(summary.proof.as_ref(), revision, response))
+    {
+        Ok(response) => response,
         Err(status) => {
             audit.record_error(&status);
             // A refused join has a log line of its own, with more details.
@@ -269,7 +272,10 @@ async fn dispatch(
             within(deadline, Box::pin(barque_api::backup_store::answer(&context, body))).await
         }
         Route::Access(which) => {
-            let _permit = api.acquire(RequestClass::Read, &context.caller).await?;
+            let class = if context.method == Method::GET { RequestClass::Read } else { RequestClass::Write };
+            // Such a write may end its own credential, and still gets its response.
+            summary.proof.take_if(|_| class == RequestClass::Write);
+            let _permit = api.acquire(class, &context.caller).await?;
             within(deadline, Box::pin(barque_api::access::answer(&context, which, body))).await
         }
         Route::Barque(which) => {

@@ -27,7 +27,7 @@ pub struct Login {
     pub scopes: Vec<String>,
     /// The lifetime of a session.
     pub session_seconds: u64,
-    /// Drawn by the master when issuer or client change, which ends all sessions.
+    /// Drawn by the master when issuer, client, mappings or rules change, which ends all sessions.
     #[serde(default)]
     pub generation: String,
 }

@@ -107,6 +107,8 @@ pub enum Visitor {
     User {
         /// The session's token.
         token: String,
+        /// Counts against the user's limit for as long as it is held.
+        permit: Box<dyn Send>,
         /// Looks up the user, which reads all role bindings.
         profile: Box<dyn FnOnce() -> Profile + Send>,
     },

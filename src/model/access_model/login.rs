@@ -49,6 +49,11 @@ impl Verifier {
         Self(URL_SAFE_NO_PAD.encode(random))
     }
 
+    /// Its PKCE challenge, by the method S256.
+    pub fn challenge(&self) -> String {
+        URL_SAFE_NO_PAD.encode(Sha256::digest(&self.0))
+    }
+
     /// What the provider must return with the code.
     pub fn state(&self) -> String {
         digest(&format!("state {}", self.0))
@@ -68,7 +73,7 @@ impl Verifier {
             ("scope", &provider.scope),
             ("state", &self.state()),
             ("nonce", &self.nonce()),
-            ("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(&self.0))),
+            ("code_challenge", &self.challenge()),
             ("code_challenge_method", "S256"),
         ]);
         format!("{}{}{query}", provider.endpoint, if provider.endpoint.contains('?') { '&' } else { '?' })
@@ -107,9 +112,9 @@ pub enum Grant {
         redirect_uri: String,
     },
     /// Nothing yet: asks for a device code.
-    NewDevice,
-    /// A device code.
-    Device(String),
+    NewDevice(Verifier),
+    /// A device code. Keycloak can require PKCE for it too.
+    Device(String, Verifier),
 }
 
 /// The answer to a [`Grant`].

@@ -93,6 +93,11 @@ fn read(source: impl Read) -> std::io::Result<String> {
 }
 
 impl Plugin {
+    /// The argument after a flag.
+    pub fn value_of(&self, flag: &str) -> Option<&str> {
+        self.args.iter().flatten().skip_while(|argument| *argument != flag).nth(1).map(String::as_str)
+    }
+
     /// The error completes a sentence about the program, and quotes none of its output.
     fn run(&self) -> Result<Issued, String> {
         let interactive = self.interactive_mode.as_deref() != Some("Never") && std::io::stdin().is_terminal();

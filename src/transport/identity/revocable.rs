@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream, and what ends it. That is looked at whenever there is nothing to read.
+/// A stream, and what ends it. That is checked before each read.
 pub struct Revocable<S> {
     pub(crate) stream: S,
     /// `None` once it has ended.
@@ -23,9 +23,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
         let Self { stream, revocation } = &mut *self;
         if let Some(pending) = revocation {
-            let read = Pin::new(stream).poll_read(context, buffer);
-            if read.is_ready() || pending.as_mut().poll(context).is_pending() {
-                return read;
+            if pending.as_mut().poll(context).is_pending() {
+                return Pin::new(stream).poll_read(context, buffer);
             }
             *revocation = None;
         }

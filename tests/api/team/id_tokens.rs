@@ -50,8 +50,10 @@ fn id_tokens_follow_the_configuration_a_key_rotation_and_revocation_and_outlast_
     alice.is_refused("kubectl get --raw /api", "on leave");
     admin.write("auth.yaml", format!("{shown}anonymous: {{enabled: false}}\n"));
     admin.is_refused("barque auth apply -f auth.yaml", "anonymous");
-    admin.is_refused(&enable, "would drop the issuer's rule");
-    admin.does(&format!("{enable} --force"), "accepts");
+    admin.does(&format!("barque auth oidc --issuer {} --client-id barque --session-lifetime 1h", provider.issuer), "");
+    alice.is_refused("kubectl get --raw /api", "on leave");
+    admin.write("auth.yaml", &shown);
+    admin.does("barque auth apply -f - < auth.yaml", "accepts");
 
     let watch = alice.watches("");
     admin.does("barque revoke user/oidc:alice", "identity provider");

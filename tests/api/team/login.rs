@@ -84,13 +84,17 @@ fn colleague_logs_in_with_one_command_and_again_when_the_session_ends() {
     let (before, confidential) = (token(&bob), format!("barque {}", provider.auth_line("barque-confidential")));
     admin.does(&confidential, "accepts");
     cluster.settle().unwrap();
-    Person::with_user(&cluster, &json!({"token": before})).is_refused("kubectl get --raw /api", "provider was removed");
+    Person::with_user(&cluster, &json!({"token": before})).is_refused("kubectl get --raw /api", "settings for logins");
     alice.is_refused(&login, "its secret");
     admin.write("secret", "client-secret\r\n");
     admin.does(&format!("{confidential} --client-secret-file secret"), "accepts");
     let waiting = bob.starts(&format!("{login} --device"), "Your code is");
     provider.run(&format!("browse bob {}", line_with(&waiting.log(), "https://"))).unwrap();
     assert!(assert_ends(waiting).contains("Logged in as oidc:bob"));
+
+    let bob = Person { browser: provider.browser("alice").unwrap(), ..bob };
+    bob.does(&format!("{login} --kubeconfig second"), "oidc:alice");
+    bob.does("barque logout --kubeconfig second", "Logged out");
 
     // A session ends on time, with its streams.
     admin.does(&format!("{confidential} --session-lifetime 10s"), "accepts");

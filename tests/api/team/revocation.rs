@@ -92,9 +92,42 @@ fn administrators_are_revoked_singly_or_all_and_root_issues_another() {
         admin.is_refused(&format!("barque revoke {target}"), words);
     }
     admin.does("barque revoke user/admni", "knew of none");
+    let named = Person::with(&admin.tries(&format!("{line} --admin-name rescue")).unwrap());
     admin.does("barque revoke user/admin --force", "Revoked all");
+    named.does("kubectl auth whoami", "rescue");
     issue().does("kubectl get namespaces", "default");
     for revoked in [admin, unused] {
         revoked.is_refused("kubectl get --raw /api", "barque kubeconfig --install");
     }
+}
+
+#[test]
+fn master_that_has_missed_a_revocation_passes_no_waiting_request_on() {
+    require!(testkit::precondition::kubectl().is_some(), "kubectl");
+    let cluster = cluster(3, 0);
+    let (admin, masters) = (Person::administrator(&cluster), cluster.masters().unwrap());
+    let (behind, others) = masters.split_first().unwrap();
+    let line = format!("barque kubeconfig --user eve --role cluster-admin --servers {}", url(&cluster, &behind.name));
+    let eve = Person::with(&admin.tries(&line).unwrap());
+    until("the role", || eve.tries("kubectl get pods"));
+    cluster.signal(behind.pid, Signal::SIGTERM).and_then(|()| cluster.ended(behind.pid)).unwrap();
+    admin.does("barque revoke user/eve", "Revoked");
+    others.iter().for_each(|master| cluster.signal(master.pid, Signal::SIGSTOP).unwrap());
+    let config = cluster.dir().join(&behind.name).join("config.json");
+    let _restarted = admin.starts(&format!("barque master --config {}", config.display()), "master is ready");
+
+    eve.write("object", r#"{"metadata": {"name": "late"}}"#);
+    let path = "/api/v1/namespaces/default/configmaps";
+    let waiting = [format!("create --raw {path} -f object"), format!("get --raw {path}")];
+    let waiting = waiting.map(|line| eve.starts(&format!("kubectl {line}"), ""));
+    // What needs no quorum is still served.
+    until("both requests and this one", || {
+        let metrics = eve.tries("kubectl get --raw /metrics").unwrap();
+        metrics.lines().any(|line| line.contains("inflight") && line.ends_with(" 3"))
+    });
+    others.iter().for_each(|master| cluster.signal(master.pid, Signal::SIGCONT).unwrap());
+    for output in waiting.map(assert_ends) {
+        assert!(output.contains("was revoked"), "{output}");
+    }
+    assert!(!until("a list", || admin.tries("kubectl get configmaps")).contains("late"));
 }

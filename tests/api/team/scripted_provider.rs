@@ -158,4 +158,7 @@ fn faults_of_a_provider_and_abuse_of_the_login_are_refused_with_their_cause() {
     });
     assert!(requests() <= 64 && statuses.iter().all(|status| [424, 429].contains(status)), "{statuses:?}");
     assert_nowhere(&cluster, code);
+
+    admin.does(&format!("barque auth oidc --issuer {url} --client-id web --required-claim hd=example.com"), "accepts");
+    assert!(!admin.does("barque access", "admin").contains("carol"), "a new rule ends the sessions");
 }

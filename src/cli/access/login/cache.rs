@@ -1,4 +1,4 @@
-//! The session for one cluster, in `~/.kube/cache/barque`.
+//! The session of one kubeconfig for one cluster, in `~/.kube/cache/barque`.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -8,27 +8,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub struct Cached {
     pub token: String,
     pub expires: Timestamp,
 }
 
-/// The file, locked so that concurrent commands cause one login.
+/// The file of a session.
 pub struct Cache {
     path: PathBuf,
-    _lock: File,
 }
 
 impl Cache {
-    /// Waits for other logins to the cluster with this CA, which have a deadline.
-    pub fn lock(ca_hash: &str) -> Result<Self, Error> {
+    /// Its name depends on the CA, so that no other cluster gets the token.
+    pub fn new(ca_hash: &str, name: &str) -> Result<Self, Error> {
         let home = std::env::home_dir().ok_or_else(|| Error::Access("there is no home directory: set HOME".into()))?;
         let dir = home.join(".kube/cache/barque");
         base::files::create_private_folder(&dir).map_err(|error| Error::Access(error.to_string()))?;
-        let [path, lock] = ["json", "lock"].map(|extension| dir.join(format!("{ca_hash}.{extension}")));
-        let locked = File::create(&lock).and_then(|file| file.lock().map(|()| file));
-        Ok(Self { path, _lock: locked.map_err(Error::file("lock", &lock))? })
+        Ok(Self { path: dir.join(access_model::digest(&format!("{ca_hash} {name}")) + ".json") })
+    }
+
+    /// Takes the lock by which concurrent commands cause one login; `None` while another has it.
+    pub fn try_lock(&self) -> Result<Option<File>, Error> {
+        let path = self.path.with_extension("lock");
+        let file = File::create(&path).map_err(Error::file("create", &path))?;
+        // Some network file systems have no locks.
+        Ok(Some(file).filter(|file| !matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock))))
     }
 
     /// A damaged file counts as none.

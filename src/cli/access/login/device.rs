@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use access_model::login::{Grant, Outcome};
+use access_model::login::{Grant, Outcome, Verifier};
 use client::Client;
 use explain::text::printable;
 
@@ -13,7 +13,8 @@ use crate::access::request::redeem;
 const STEP: Duration = Duration::from_secs(5);
 
 pub async fn run(client: &Client) -> Result<Outcome, Error> {
-    let device = match redeem(client, &Grant::NewDevice).await? {
+    let verifier = Verifier::new(base::random::bytes());
+    let device = match redeem(client, &Grant::NewDevice(verifier.clone())).await? {
         Outcome::Device(device) => device,
         other => return Ok(other),
     };
@@ -24,7 +25,7 @@ pub async fn run(client: &Client) -> Result<Outcome, Error> {
         printable(&device.user_code)
     );
     let mut interval = device.interval.map_or(STEP, |seconds| Duration::from_secs(seconds.clamp(1, 60)));
-    let grant = Grant::Device(device.device_code);
+    let grant = Grant::Device(device.device_code, verifier);
     loop {
         tokio::time::sleep(interval).await;
         match redeem(client, &grant).await {

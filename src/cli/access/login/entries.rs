@@ -18,9 +18,9 @@ pub fn servers(profile: &Profile, mut first: Vec<String>) -> Vec<String> {
 }
 
 /// The user entry that runs this program.
-pub fn plugin(servers: &[String], ca_hash: &str, by_device: bool) -> Value {
+pub fn plugin(servers: &[String], ca_hash: &str, session: &str, by_device: bool) -> Value {
     let (servers, hash) = (servers.join(","), format!("sha256:{ca_hash}"));
-    let mut arguments = vec!["login", &servers, "--ca-hash", &hash, "--exec-credential"];
+    let mut arguments = vec!["login", &servers, "--ca-hash", &hash, "--exec-credential", session];
     arguments.extend(by_device.then_some("--device"));
     let command = std::env::current_exe().unwrap_or_else(|_| "barque".into());
     json!({"exec": {

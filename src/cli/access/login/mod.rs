@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use access_model::login::{LOGIN, Outcome, Profile, Provider, SESSION};
+use access_model::{Session, digest};
 use client::{Address, Call, Client, Endpoints, Kubeconfig, Token, TokenSource};
 use explain::text::printable;
 use http::Method;
@@ -26,6 +27,7 @@ use cache::{Cache, Cached};
 const LOGIN_DEADLINE: Duration = Duration::from_mins(10);
 /// How long kubectl waits to learn whether its session was revoked.
 const CHECK_DEADLINE: Duration = Duration::from_secs(1);
+const LOCK_INTERVAL: Duration = Duration::from_millis(200);
 /// A session that ends sooner is not handed out.
 const REMAINDER_MIN: Duration = Duration::from_secs(5);
 
@@ -36,19 +38,26 @@ pub async fn run(args: LoginArgs) -> Result<(), Error> {
         Some(hash) => hash,
         None => confirm_hash(&given).await?,
     };
-    let (client, cache) = (Client::new(Endpoints::in_order(given)?, tls::pinned_client(&hash)?), Cache::lock(&hash)?);
-    if args.exec_credential {
-        return print_credential(&client, &cache, args.device).await;
+    let client = Client::new(Endpoints::in_order(given)?, tls::pinned_client(&hash)?);
+    if let Some(name) = &args.exec_credential {
+        return print_credential(&client, &Cache::new(&hash, name)?, args.device).await;
     }
     let path = kubeconfigs(args.kubeconfig).into_iter().next().unwrap_or_default();
     // A file that cannot be edited is found before the person logs in.
     home::edit_own(&path, |_| ())?;
-    let session = log_in(&client, &cache, args.device).await?;
+    let name = &digest(&std::path::absolute(&path).unwrap_or_default().to_string_lossy())[..12];
+    let cache = Cache::new(&hash, name)?;
+    let (replaced, session) = (cache.read(), log_in(&client, &cache, args.device).await?);
+    if let Some(replaced) = replaced
+        && let Err(error) = end(&client, &replaced.token).await
+    {
+        eprintln!("Warning: your former session stays valid: {error}");
+    }
     let profile: Profile = request::send(&as_session(&client, &session.token)?, Call::get(SESSION)).await?;
     // The one that has just answered comes first.
     let reached = client.endpoints().candidates().iter().map(Address::to_string).collect();
     let servers = entries::servers(&profile, reached);
-    let user = entries::plugin(&servers, &hash, args.device);
+    let user = entries::plugin(&servers, &hash, name, args.device);
     let added = home::edit_own(&path, |document| entries::add(document, &profile, servers, user))?;
     println!("Logged in as {} until {} UTC.", printable(&profile.user), minute(session.expires));
     if !profile.groups.is_empty() {
@@ -68,18 +77,30 @@ pub async fn run(args: LoginArgs) -> Result<(), Error> {
 /// Ends the session of the current context. The kubeconfig stays, and logs in again when it is used.
 pub async fn log_out(args: LogoutArgs) -> Result<(), Error> {
     let file = Kubeconfig::load_merged(&kubeconfigs(args.kubeconfig))?;
-    let (client, mut was_logged_in) = (Client::new(file.endpoints()?, tls::api_client(&file.trust, None)?), false);
-    for hash in file.trust.hashes()? {
-        let cache = Cache::lock(&hash)?;
-        let Some(session) = cache.read() else { continue };
-        match as_session(&client, &session.token)?.json(Call::new(Method::DELETE, SESSION).repeatable()).await {
-            Err(error) if error.code() != Some(401) => return Err(error.into()),
-            _ => cache.remove()?,
+    let client = Client::new(file.endpoints()?, tls::api_client(&file.trust, None)?);
+    let not_a_login = || Error::Access("the current context is not that of `barque login` or the dashboard".into());
+    match &file.token {
+        Some(TokenSource::Fixed(token)) if Session::id_of(token).is_some() => end(&client, token).await?,
+        Some(TokenSource::Plugin(plugin)) => {
+            let hash = plugin.value_of("--ca-hash").and_then(|hash| args::ca_hash(hash).ok());
+            let (hash, name) = hash.zip(plugin.value_of("--exec-credential")).ok_or_else(not_a_login)?;
+            let cache = Cache::new(&hash, name)?;
+            if let Some(session) = cache.read() {
+                end(&client, &session.token).await?;
+                cache.remove()?;
+            }
         }
-        was_logged_in = true;
+        _ => return Err(not_a_login()),
     }
-    println!("{}", if was_logged_in { "Logged out." } else { "You are not logged in to this cluster." });
+    println!("Logged out.");
     Ok(())
+}
+
+async fn end(client: &Client, token: &str) -> Result<(), Error> {
+    match as_session(client, token)?.json(Call::new(Method::DELETE, SESSION).repeatable()).await {
+        Err(error) if error.code() != Some(401) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// A client that sends a session's token.
@@ -112,6 +133,10 @@ async fn provider(client: &Client) -> Result<Provider, Error> {
         Error::Client(error) if error.code() == Some(401) => {
             Error::Access("this server has no login: it runs an earlier release, or is not a master of Barque".into())
         }
+        Error::Client(error) if error.to_string().contains("--ca-hash") => Error::Access(
+            "the server's CA does not match --ca-hash: it is another cluster or an impostor, or its keys were replaced. \
+             Ask an administrator for the login command of `barque auth show`".into(),
+        ),
         error => error,
     })
 }
@@ -130,20 +155,34 @@ async fn log_in(client: &Client, cache: &Cache, by_device: bool) -> Result<Cache
     Ok(session)
 }
 
-/// Prints an ExecCredential. The master decides whether the session lasts; without an answer, this computer's clock does.
-async fn print_credential(client: &Client, cache: &Cache, by_device: bool) -> Result<(), Error> {
-    let mut usable = cache.read();
-    if let Some(Cached { token, expires }) = &usable {
-        let has_ended = match as_session(client, token)?.request(Call::get("/api").deadline(CHECK_DEADLINE)).await {
-            Ok(response) => response.status == 401,
-            Err(_) => *expires < base::clock::now(),
-        };
-        let is_ending = expires.duration_since(base::clock::now()).unsigned_abs() < REMAINDER_MIN;
-        usable.take_if(|_| has_ended || is_ending);
+/// Whether a session can be handed out. The first master to answer decides; without one, this computer's clock does.
+async fn is_usable(client: &Client, Cached { token, expires }: &Cached) -> Result<bool, Error> {
+    let (client, masters) = (as_session(client, token)?, client.endpoints().addresses());
+    let checks = masters.iter().map(|master| client.request_to(master, Call::get("/api").deadline(CHECK_DEADLINE)));
+    let left = expires.duration_since(base::clock::now());
+    let lasts = futures::future::select_ok(checks).await.map_or(left.is_positive(), |(answer, _)| answer.status != 401);
+    Ok(lasts && left.unsigned_abs() >= REMAINDER_MIN)
+}
+
+/// The session after the one that has `ended`: that of a login in another command, or else of one in this.
+async fn renew(client: &Client, cache: &Cache, ended: Option<Cached>, by_device: bool) -> Result<Cached, Error> {
+    let notice = std::sync::Once::new();
+    loop {
+        let lock = cache.try_lock()?;
+        match cache.read().filter(|session| Some(session) != ended.as_ref()) {
+            Some(session) => return Ok(session),
+            None if lock.is_some() => return log_in(client, cache, by_device).await,
+            None => notice.call_once(|| eprintln!("Waiting for the login of another command, or for `barque login`.")),
+        }
+        tokio::time::sleep(LOCK_INTERVAL).await;
     }
-    let Cached { token, expires } = match usable {
-        Some(session) => session,
-        None => log_in(client, cache, by_device).await?,
+}
+
+/// Prints an ExecCredential.
+async fn print_credential(client: &Client, cache: &Cache, by_device: bool) -> Result<(), Error> {
+    let Cached { token, expires } = match cache.read() {
+        Some(session) if is_usable(client, &session).await? => session,
+        ended => renew(client, cache, ended, by_device).await?,
     };
     let status = json!({"token": token, "expirationTimestamp": objects::time::format(expires)});
     println!("{}", json!({"apiVersion": entries::PLUGIN_VERSION, "kind": "ExecCredential", "status": status}));

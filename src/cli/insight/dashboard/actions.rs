@@ -59,7 +59,7 @@ async fn restore(client: &Client, action: &Action) -> Result<(), Error> {
 
 pub async fn perform(client: &Client, action: &Action) -> Result<(), Error> {
     let Action { operation, target, replicas, .. } = action;
-    if target.name.is_empty() {
+    if target.name.is_empty() || matches!(operation, Operation::Rollback) && target.namespace.is_empty() {
         return Err(Error::Usage("the action names no object".to_owned()));
     }
     let mut path = format!("{}/{}", collection(target, &target.plural), encode(&target.name));
@@ -83,9 +83,13 @@ pub async fn perform(client: &Client, action: &Action) -> Result<(), Error> {
         }
         Operation::Rollback => {
             let plural = if target.plural == "deployments" { "replicasets" } else { "controllerrevisions" };
-            let list = client.list(&collection(target, plural)).await?;
-            let (workload, revisions) =
-                (client.get(&path).await?, list["items"].as_array().map_or(&[][..], Vec::as_slice));
+            let workload = client.get(&path).await?;
+            let labels = workload["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
+            let labels: Vec<String> =
+                labels.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or(""))).collect();
+            let list = format!("{}?labelSelector={}", collection(target, plural), encode(&labels.join(",")));
+            let list = client.list(&list).await?;
+            let revisions = list["items"].as_array().map_or(&[][..], Vec::as_slice);
             let patch = dashboard::rollback_patch(&target.uid, &workload["metadata"]["annotations"], revisions);
             let patch = patch.ok_or_else(|| Error::Usage("it has no earlier revision".to_owned()))?;
             (if patch.is_array() { PatchKind::Json } else { PatchKind::Strategic }, patch)

@@ -46,7 +46,8 @@ impl Routes {
         Self { pages: Pages::new(client.clone()), client }
     }
 
-    pub async fn answer(&self, method: &Method, uri: &Uri, body: &[u8]) -> Response {
+    /// `permit` is held until the work is done, also if the browser has gone.
+    pub async fn answer(&self, method: &Method, uri: &Uri, body: &[u8], permit: Box<dyn Send>) -> Response {
         match (method, uri.path()) {
             (&Method::GET, "/badge") => respond(StatusCode::OK, HTML, self.pages.badge().await),
             (&Method::GET, "/page") => {
@@ -57,7 +58,7 @@ impl Routes {
             }
             (&Method::POST, path @ ("/preview" | "/action")) => match serde_json::from_slice(body) {
                 Err(error) => text(StatusCode::BAD_REQUEST, format!("invalid action: {error}")),
-                Ok(action) if path == "/action" => self.perform(action).await,
+                Ok(action) if path == "/action" => self.perform(action, permit).await,
                 Ok(action) => match previews::of(&self.client, &action).await {
                     Ok(preview) => respond(StatusCode::OK, HTML, preview.render()),
                     Err(error) => text(StatusCode::CONFLICT, error.to_string()),
@@ -68,9 +69,13 @@ impl Routes {
     }
 
     /// In a task of its own, so that closing the tab does not stop a drain or a restoration halfway.
-    async fn perform(&self, action: Action) -> Response {
+    async fn perform(&self, action: Action, permit: Box<dyn Send>) -> Response {
         let client = self.client.clone();
-        match tokio::spawn(async move { Box::pin(actions::perform(&client, &action)).await }).await {
+        let performing = tokio::spawn(async move {
+            let _permit = permit;
+            Box::pin(actions::perform(&client, &action)).await
+        });
+        match performing.await {
             Ok(Ok(())) => text(StatusCode::OK, ""),
             Ok(Err(error)) => text(StatusCode::CONFLICT, error.to_string()),
             Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -79,7 +79,7 @@ impl Server {
             _ if !self.gate.admits(&request.headers) => {
                 text(StatusCode::UNAUTHORIZED, "open a link of `barque dashboard`")
             }
-            _ => self.routes.answer(&request.method, &request.uri, &read(body).await).await,
+            _ => self.routes.answer(&request.method, &request.uri, &read(body).await, Box::new(())).await,
         }
     }
 }

@@ -52,10 +52,12 @@ impl master::DashboardPages for Shared {
                     respond(StatusCode::OK, HTML, dashboard::login_page(has_provider, problem.as_deref()))
                 }
                 (Visitor::User { profile, .. }, "/", _) => respond(StatusCode::OK, HTML, dashboard::frame(&profile())),
-                (Visitor::User { token, profile }, "/kubeconfig", _) => kubeconfig(&profile(), &token),
+                (Visitor::User { token, profile, .. }, "/kubeconfig", _) => kubeconfig(&profile(), &token),
                 (Visitor::User { .. }, _, Some((media, content))) => respond(StatusCode::OK, media, content),
-                (Visitor::User { token, .. }, ..) => match self.routes(&api, &token) {
-                    Ok(routes) => Box::pin(routes.answer(request.method(), request.uri(), request.body())).await,
+                (Visitor::User { token, permit, .. }, ..) => match self.routes(&api, &token) {
+                    Ok(routes) => {
+                        Box::pin(routes.answer(request.method(), request.uri(), request.body(), permit)).await
+                    }
                     Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
                 },
                 (_, _, Some((media, content))) if PUBLIC.contains(&path) => respond(StatusCode::OK, media, content),

@@ -174,7 +174,10 @@ impl Departure {
             && kubeconfig::member::installed_id().is_some()
         {
             notes.push(match revoke::on_departure(&self.client, Target::Certificate(own)).await {
-                Ok(_) => format!("Copies of this machine's {} no longer work.", machine::KUBECONFIG),
+                Ok(_) => format!(
+                    "Revoked the certificate in {}. `barque access` lists any earlier ones.",
+                    machine::KUBECONFIG
+                ),
                 Err(error) => format!("Warning: copies of {} stay valid: {error}.", machine::KUBECONFIG),
             });
         }

@@ -14,8 +14,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
-use objects::Resource;
 use objects::records::{authorities, removed_masters};
+use objects::{Resource, Status};
 use registry::access::{Proof, member_revocations, records};
 use state::{Revision, State};
 use store::Store;
@@ -76,12 +76,22 @@ impl Revocations {
         Box::pin(async move { while proof.check(&store.shared()).is_ok() && changes.changed().await.is_ok() {} })
     }
 
-    /// Makes a response that is a stream break off when the credential is revoked.
-    pub fn guard(&self, proof: Option<&Proof>, response: Response) -> Response {
-        if proof.is_none() || response.body().size_hint().exact().is_some() {
-            return response;
+    /// Withholds a response if the credential was revoked since the revision at which it was `checked`, and makes a stream
+    /// break off when that happens later.
+    pub fn guard(&self, proof: Option<&Proof>, checked: Revision, response: Response) -> Result<Response, Status> {
+        let state = self.store.shared();
+        if let Some(proof) = proof.filter(|_| state.revision() != checked) {
+            proof.check(&state).map_err(crate::errors::unauthorized)?;
         }
-        response.map(|body| Guarded(Some((body, self.revoked(proof)))).boxed_unsync())
+        Ok(response.map(|body| if body.size_hint().exact().is_some() { body } else { self.guard_body(proof, body) }))
+    }
+
+    /// Makes a body break off when the credential is revoked.
+    pub fn guard_body(&self, proof: Option<&Proof>, body: reply::Body) -> reply::Body {
+        if proof.is_none() || body.is_end_stream() {
+            return body;
+        }
+        Guarded(Some((body, self.revoked(proof)))).boxed_unsync()
     }
 
     /// The list for agents, as of `state` or later.
@@ -115,5 +125,9 @@ impl Body for Guarded {
         }
         self.0 = None;
         Poll::Ready(Some(Err(std::io::Error::other("the credential was revoked"))))
+    }
+
+    fn size_hint(&self) -> hyper::body::SizeHint {
+        self.0.as_ref().map(|(body, _)| body.size_hint()).unwrap_or_default()
     }
 }

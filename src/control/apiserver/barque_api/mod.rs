@@ -226,7 +226,9 @@ async fn change<T: DeserializeOwned>(
     body: body::Incoming,
     change: impl FnOnce(T) -> ClusterChange,
 ) -> Result<Response, Status> {
-    let bytes = context.read_body(body, CHANGE_BYTES_MAX).await?;
+    let bytes = body::read(body, CHANGE_BYTES_MAX).await?;
+    // Only the leader makes these changes, so its own state is recent.
+    context.check_credential()?;
     let wanted = serde_json::from_slice(&bytes)
         .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))?;
     Ok(reply::value(200, &context.api.cluster.change(change(wanted)).await?))

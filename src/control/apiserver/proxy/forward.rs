@@ -57,7 +57,11 @@ pub async fn forward(
         headers.insert(UPGRADE, HeaderValue::from_static(protocol));
     }
     headers.insert(HOST, HeaderValue::from_str(host).map_err(Status::internal)?);
-    let request = Request::builder().method(context.method.clone()).uri(uri).body(stream.body);
+    if protocol.is_some() || !context.method.is_safe() {
+        context.confirm_credential().await?;
+    }
+    let body = context.api.revocations.guard_body(context.proof.as_ref(), stream.body);
+    let request = Request::builder().method(context.method.clone()).uri(uri).body(body);
     let mut request = request.map_err(|_| Status::bad_request(format!("invalid request URI {uri:?}")))?;
     *request.headers_mut() = headers;
     let answer = tokio::time::timeout(HEAD_DEADLINE, exchange(connection, request)).await;

@@ -40,6 +40,8 @@ pub async fn join_agent(
     permit: Permit,
     upgrade: OnUpgrade,
 ) -> Result<Response, Status> {
+    // The pod was read from a newer state than the credential.
+    context.check_credential()?;
     let protocol = requested_protocol(&context.headers)?;
     let mut headers =
         vec![(CONNECTION, HeaderValue::from_static("Upgrade")), (UPGRADE, HeaderValue::from_static(protocol))];

@@ -113,7 +113,7 @@ fn check_source(state: &State, source: &Source) -> Result<(), String> {
         Source::Link { parent: Parent::Session(parent), .. } => check_session(state, parent),
         Source::Login { generation, .. } => match authentication(state).as_ref().and_then(|it| it.login.as_ref()) {
             Some(login) if login.generation == *generation => Ok(()),
-            _ => Err("the session has ended, because its identity provider was removed from the cluster".to_owned()),
+            _ => Err("the session has ended, because the cluster's settings for logins were changed".to_owned()),
         },
     }
 }
@@ -148,6 +148,15 @@ pub fn revocation_of(state: &State, user: &str) -> Option<Arc<Revocation>> {
 /// The list for agents.
 pub fn member_revocations(state: &State) -> MemberRevocations {
     let removed = state.list(&removed_masters::resource()).filter_map(|record| removed_masters::id_of(&record.key));
-    let nodes = records::list(state, Revocation::NODE_PREFIX).into_iter().map(Arc::unwrap_or_clone);
+    let mut nodes = Vec::new();
+    for revocation in records::list::<Revocation>(state, Revocation::NODE_PREFIX) {
+        // Agents know only times, which miss a certificate from a clock that was ahead.
+        for known in records::of_user::<KnownCertificate>(state, &revocation.user) {
+            if !revocation.covers(known.certificate.issued) && check_certificate(state, &known.certificate).is_err() {
+                nodes.push(Revocation { serial: Some(known.certificate.serial.clone()), ..Revocation::default() });
+            }
+        }
+        nodes.push(Arc::unwrap_or_clone(revocation));
+    }
     MemberRevocations::new(removed.map(names::master_user).collect(), nodes)
 }

@@ -114,6 +114,11 @@ fn complete_login(
         return Err(Status::bad_request("the lifetime of sessions must be between 10s and 30d"));
     }
     let same = former.and_then(|it| it.login.as_ref()).filter(|it| (&it.issuer, &it.client_id) == (issuer, client_id));
+    let decides_alike = |before: &serde_json::Value| {
+        let parts = ["claimMappings", "claimValidationRules", "userValidationRules"];
+        settings.issuer(issuer).is_some_and(|after| parts.iter().all(|part| before[part] == after[part]))
+    };
+    let same = same.filter(|_| former.and_then(|it| it.issuer(issuer)).is_some_and(decides_alike));
     login.generation = same.map_or_else(base::random::uid, |same| same.generation.clone());
     settings.login = Some(login);
     Ok(())

@@ -37,7 +37,7 @@ pub async fn answer(
     let value = match *method {
         Method::GET => json!(provider(api)?),
         Method::POST => {
-            api.logins.admit(from)?;
+            api.logins.of(&[from]).admit()?;
             // The decoder's message could quote a secret.
             let grant = serde_json::from_slice(&body::read(body, BODY_BYTES_MAX).await?);
             let _permit = api.pending_logins.try_acquire(&from.to_string()).ok_or_else(errors::too_many)?;
@@ -65,8 +65,10 @@ pub(super) async fn redeem(api: &Api, from: IpAddr, audit: &AuditContext, grant:
     // Before the code is used up.
     let state = latest(api).await?;
     let (code, nonce, fields) = match &grant {
-        Grant::NewDevice => return new_device(api, &OAuthClient::of(&state)?).await,
-        Grant::Device(code) => (code, None, vec![("grant_type", DEVICE_GRANT), ("device_code", code)]),
+        Grant::NewDevice(verifier) => return new_device(api, &OAuthClient::of(&state)?, &verifier.challenge()).await,
+        Grant::Device(code, verifier) => {
+            (code, None, vec![("grant_type", DEVICE_GRANT), ("device_code", code), ("code_verifier", &verifier.0)])
+        }
         Grant::Code { code, verifier, redirect_uri } => {
             let is_of_dashboard = dashboard(&state).is_some_and(|it| it.redirect_uri() == *redirect_uri);
             if !is_of_dashboard && !LOOPBACK_PORTS.map(loopback_uri).contains(redirect_uri) {
@@ -99,9 +101,15 @@ pub(super) async fn redeem(api: &Api, from: IpAddr, audit: &AuditContext, grant:
     sessions::begin(api, audit, &state, sessions::new(caller, source, Some(from), expires), None).await
 }
 
-async fn new_device(api: &Api, client: &OAuthClient) -> Result<Outcome, Status> {
+async fn new_device(api: &Api, client: &OAuthClient, challenge: &str) -> Result<Outcome, Status> {
     let endpoint = client.discovery.device_authorization_endpoint.as_deref();
-    let answer = client.post(api, endpoint, &[("scope", &client.scope())]).await?;
+    let answer = client
+        .post(
+            api,
+            endpoint,
+            &[("scope", &client.scope()), ("code_challenge", challenge), ("code_challenge_method", "S256")],
+        )
+        .await?;
     if answer["error"].is_string() {
         return Err(refusal(&answer, ""));
     }

@@ -55,7 +55,7 @@ pub async fn revoke(context: &RequestContext, request: Revoke) -> Result<Revoked
     }
     let (state, issuers) = (latest(api).await?, api.cluster.client_issuers());
     // A node must not turn its revocation into a departure through a master that lags.
-    context.proof.iter().try_for_each(|proof| proof.check(&state)).map_err(crate::errors::unauthorized)?;
+    context.check_credential()?;
     let found = find(&state, target, &issuers)?;
     let (user, id, now) = (found.user().to_owned(), found.id(), base::clock::now());
     if id.is_none() {

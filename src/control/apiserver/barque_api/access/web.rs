@@ -22,7 +22,7 @@ use crate::access::audit::AuditContext;
 use crate::access::authentication::{Authenticated, Bearer, Rejection};
 use crate::api::Api;
 use crate::context::for_log;
-use crate::errors::unauthorized;
+use crate::errors::{too_many, unauthorized};
 use crate::http::body::{self, Incoming};
 use crate::http::reply::{self, Response};
 
@@ -73,8 +73,9 @@ async fn route(api: &Arc<Api>, peer: SocketAddr, request: Request<Incoming>) -> 
         _ => {
             let visitor = match session(api, request.headers()).await? {
                 Ok((token, Authenticated { caller, .. })) => {
-                    let api = Arc::clone(api);
-                    Visitor::User { token, profile: Box::new(move || sessions::profile(&api, &caller)) }
+                    let permit = api.dashboard_requests.try_acquire(&caller.user).ok_or_else(too_many)?;
+                    let (api, permit) = (Arc::clone(api), Box::new(permit));
+                    Visitor::User { token, permit, profile: Box::new(move || sessions::profile(&api, &caller)) }
                 }
                 Err(problem) => anonymous(api, problem),
             };
@@ -124,6 +125,11 @@ async fn audited(
     settings: &Dashboard,
     request: &Request<Bytes>,
 ) -> Result<Response, Status> {
+    // Whoever reaches the API port can forge the header, so the peer has a limit too.
+    let client = request.headers().get("x-real-ip").and_then(|value| value.to_str().ok()?.parse().ok());
+    let client = client.unwrap_or(peer.ip());
+    api.logins_by_proxy.of(&[peer.ip()]).admit_if(|| api.browser_logins.of(&[peer.ip(), client]).admit())?;
+    let _permit = api.pending_logins.try_acquire(&peer.ip().to_string()).ok_or_else(too_many)?;
     let (path, deadline) = (request.uri().path(), || Instant::now() + store::DEADLINE);
     let logged = Request::builder().method(request.method()).uri(path).body(reply::full(Bytes::new()));
     let mut logged = logged.map_err(Status::internal)?;
@@ -131,7 +137,7 @@ async fn audited(
     let audit = AuditContext::begin(api.options.audit.clone(), peer, &Caller::anonymous(), &logged);
     let outcome = match path {
         "/logout" => log_out(api, &audit, request.headers()).await,
-        _ => log_in(api, peer.ip(), &audit, settings, request).await,
+        _ => log_in(api, client, &audit, settings, request).await,
     };
     let response = match outcome.inspect_err(|status| audit.record_error(status)) {
         Ok(response) => response,
@@ -148,19 +154,18 @@ async fn audited(
 
 async fn log_in(
     api: &Api,
-    peer: IpAddr,
+    client: IpAddr,
     audit: &AuditContext,
     settings: &Dashboard,
     request: &Request<Bytes>,
 ) -> Result<Response, Status> {
     let headers = request.headers();
-    // Whoever reaches the API port can forge the header, so the peer has a limit too.
-    let client = headers.get("x-real-ip").and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(peer);
-    api.browser_logins.admit(client)?;
-    api.logins_by_proxy.admit(peer)?;
-    let _permit = api.pending_logins.try_acquire(&peer.to_string()).ok_or_else(crate::errors::too_many)?;
     audit.request_received(Instant::now() + store::DEADLINE).await?;
     let (outcome, response) = if request.method() == Method::POST {
+        // Another user's link must not replace a session unnoticed.
+        if session(api, headers).await?.is_ok() {
+            return Err(Status::new(409, "Conflict", "You are already logged in. To use this link, log out first."));
+        }
         let secret = String::from_utf8_lossy(request.body());
         (dashboard::redeem_link(api, client, audit, &secret).await?, reply::of(200, TEXT, ""))
     } else {
