@@ -31,10 +31,10 @@ fn text(inventory: &Inventory, all: bool, now: Timestamp) -> String {
     let mut parts = vec![aligned(["user", "by", "id", "from", "until (UTC)", "roles"], rows)];
     if !inventory.issuers.is_empty() {
         let bound = inventory.roles.groups.iter().filter(|(group, _)| !group.starts_with("system:"));
-        let rows = bound.map(|(group, roles)| [printable(group), printable(&names(roles))]).collect();
+        let rows: Vec<_> = bound.map(|(group, roles)| [printable(group), printable(&names(roles))]).collect();
         let issuers = inventory.issuers.join(" or ");
         parts.push(format!("Whoever gets an ID token from {issuers} has access too.\n"));
-        parts.push(aligned(["group", "roles"], rows));
+        parts.extend((!rows.is_empty()).then(|| aligned(["group", "roles"], rows)));
     }
     if !all {
         let (nodes, revoked) = (counted(hidden.len(), "certificate"), counted(revocations.len(), "revocation"));

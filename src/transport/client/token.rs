@@ -197,3 +197,47 @@ impl Token {
         outcome.await.unwrap_or(Ok(()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plugin(script: &str) -> TokenSource {
+        let entry = json!({"apiVersion": "client.authentication.k8s.io/v1beta1", "command": "sh", "args": ["-c", script],
+            "env": [{"name": "WORD", "value": "hidden"}], "interactiveMode": "Never"});
+        TokenSource::Plugin(serde_json::from_value(entry).unwrap())
+    }
+
+    #[tokio::test]
+    async fn plugin_runs_again_only_after_a_refusal_and_a_pause() {
+        let script = r#"case $KUBERNETES_EXEC_INFO in *v1beta1*) echo "{\"status\": {\"token\": \"$WORD-$$\"}}"; esac"#;
+        let (token, _) = Token::obtain(plugin(script)).unwrap();
+        let first = token.header().unwrap();
+        assert!(first.as_bytes().starts_with(b"Bearer hidden-") && !format!("{token:?}").contains("hidden"));
+        token.current().issued -= RENEWAL_PAUSE;
+        token.renew_if_due().await.unwrap();
+        assert_eq!(token.header().unwrap(), first);
+        token.mark_refused();
+        token.renew_if_due().await.unwrap();
+        let second = token.header().unwrap();
+        assert_ne!(second, first);
+        token.mark_refused();
+        token.renew_if_due().await.unwrap();
+        assert_eq!(token.header().unwrap(), second);
+    }
+
+    #[test]
+    fn failures_name_their_cause_and_quote_no_token() {
+        for (source, words) in [
+            (plugin("echo $WORD; exit 3"), "sh has failed (exit status: 3)"),
+            (plugin("echo $WORD"), "no ExecCredential"),
+            (plugin("exec yes $WORD 2>/dev/null"), "has failed"),
+            (TokenSource::Plugin(Box::new(Plugin { command: "/missing".into(), ..Plugin::default() })), "Install it"),
+            (TokenSource::File("/missing".into()), "cannot read /missing"),
+            (TokenSource::Fixed("hidden\nhidden".into()), "control characters"),
+        ] {
+            let message = Token::obtain(source).unwrap_err().to_string();
+            assert!(message.contains(words) && !message.contains("hidden"), "{message}");
+        }
+    }
+}

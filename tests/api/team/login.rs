@@ -43,6 +43,14 @@ fn colleague_logs_in_with_one_command_and_again_when_the_session_ends() {
     alice.does("kubectl config get-contexts -o name", "barque\nbarque-");
     alice.is_refused(&format!("barque login {server}"), login.rsplit(' ').next().unwrap());
 
+    // A kubeconfig that is only found, perhaps in somebody else's repository, runs no plugin.
+    identity::files::write_private(
+        &admin.home.path().join(".barque/kubeconfig"),
+        &std::fs::read(alice.kubeconfig()).unwrap(),
+    )
+    .unwrap();
+    admin.is_refused("barque why --kubeconfig .barque/kubeconfig", "if you trust it");
+
     let first = token(&alice);
     let id = access_model::Session::id_of(&first).unwrap();
     alice.does(&format!("kubectl --server {server} create configmap notes"), "created");

@@ -94,6 +94,7 @@ pub async fn a_backup_and_the_keys_bring_everything_back(cluster: &Cluster) {
 
     let restored = restore(&backup, &keys);
     assert!(restored.status.success(), "{restored:?}");
+    assert!(String::from_utf8_lossy(&restored.stderr).contains("revoked after the backup work again"), "{restored:?}");
     let kept = refusal(&barque(&["backup", "keys"], &[("--dir", &folder), ("--to", &strange)]));
     assert!(kept.contains("contains different keys"), "{kept}");
     let first = cluster.master_client("master-1").unwrap();

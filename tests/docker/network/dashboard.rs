@@ -8,6 +8,7 @@ use harness::browser::Browser;
 use harness::fixture::run;
 use harness::login::Provider;
 use harness::network::{Machines, OUTSIDE, Role, place};
+use nix::sys::signal::Signal;
 use serde_json::json;
 use testkit::{require, until};
 
@@ -18,7 +19,7 @@ const HOST: &str = "barque.test";
 const URL: &str = "https://barque.test";
 
 fn barque(edge: &Edge, line: &str) -> Result<String, Error> {
-    run(edge.machines.tool(Path::new(BARQUE)).args(line.split(' '))).inspect(|output| eprint!("$ {line}\n{output}"))
+    run(edge.machines.tool(Path::new(BARQUE)).args(line.split(' ')))
 }
 
 /// The status and then the body of a request through the first machine.
@@ -160,9 +161,12 @@ fn single_sign_on_gives_the_users_own_rights(edge: &Edge, browser: &Browser, fol
 
 fn session_survives_each_master(edge: &mut Edge, browser: &Browser) {
     let before = cookie(browser);
-    for machine in 1..=3 {
-        edge.machines.kill(machine, Role::Master).expect("a death");
-        let name = format!("without-{machine}");
+    for round in 1..=4 {
+        // At last the leader freezes, which closes no connection.
+        let machine = if round <= 3 { round } else { edge.machines.leader().expect("a leader") };
+        let signal = if round <= 3 { Signal::SIGKILL } else { Signal::SIGSTOP };
+        edge.machines.signal(machine, Role::Master, signal).expect("a failure");
+        let name = format!("round-{round}");
         let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
         let call = client::Call::new(
             http::Method::PATCH,
@@ -173,6 +177,7 @@ fn session_survives_each_master(edge: &mut Edge, browser: &Browser) {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(edge.machines.client().expect("a client").json(call)).expect("a write");
         browser.wait_for(&name);
+        edge.machines.kill(machine, Role::Master).expect("its end");
         edge.machines.launch(machine, Role::Master).and_then(|()| edge.machines.settle()).expect("its return");
     }
     assert_eq!(cookie(browser), before);

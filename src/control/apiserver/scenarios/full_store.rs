@@ -92,3 +92,12 @@ async fn full_store_still_accepts_heartbeats_leases_and_scale_downs() {
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "p"}});
     full.post(&format!("{PODS}/p/eviction"), &eviction).await.expect(201);
 }
+
+#[tokio::test]
+async fn user_who_has_filled_the_store_can_be_revoked() {
+    let world = World::new().await;
+    let level = objects::records::level::record(state::level::ACCESS_RECORDS, "u", base::clock::now()).unwrap();
+    world.direct.write(vec![state::Change::Put { key: objects::records::level::record_key(), object: level.into() }]);
+    world.filled().post(access_model::api::REVOCATIONS, &json!({"target": {"user": "eve"}})).await.expect(200);
+    assert!(registry::access::revocation_of(&world.api.store.current(), "eve").is_some());
+}
