@@ -46,16 +46,22 @@ fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<Stri
     let mut entry = former.and_then(|former| former.issuer(&args.issuer)).cloned().unwrap_or_default();
     entry["issuer"]["url"] = json!(args.issuer);
     if !has_audience(&entry, &args.client_id) {
-        entry["issuer"]["audiences"] = json!([args.client_id]);
+        let replaced = former.and_then(|former| Some(former.login.as_ref()?.client_id.as_str()));
+        let kept = entry["issuer"]["audiences"].as_array().into_iter().flatten().filter(|it| it.as_str() != replaced);
+        entry["issuer"]["audiences"] = kept.cloned().chain([json!(args.client_id)]).collect();
+        if entry["issuer"]["audiences"][1].is_string() {
+            entry["issuer"]["audienceMatchPolicy"] = json!("MatchAny");
+        }
     }
-    if let Some(claim) = args.username_claim.as_deref().or(entry["claimMappings"].is_null().then_some("sub")) {
-        entry["claimMappings"]["username"] = json!({"claim": claim, "prefix": PREFIX});
+    let username = args.username_claim.as_deref().or(entry["claimMappings"].is_null().then_some("sub"));
+    for (name, claim) in [("username", username), ("groups", args.groups_claim.as_deref())] {
+        if let Some(claim) = claim {
+            let mapping = &mut entry["claimMappings"][name];
+            *mapping = json!({"claim": claim, "prefix": mapping["prefix"].as_str().unwrap_or(PREFIX)});
+        }
     }
     if let Some(ca) = ca {
         entry["issuer"]["certificateAuthority"] = json!(ca);
-    }
-    if let Some(claim) = &args.groups_claim {
-        entry["claimMappings"]["groups"] = json!({"claim": claim, "prefix": PREFIX});
     }
     for (claim, value) in &args.required_claim {
         let others =

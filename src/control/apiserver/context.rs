@@ -91,7 +91,10 @@ impl RequestContext {
     pub async fn confirm_credential(&self) -> Result<(), Status> {
         if self.proof.is_some() {
             let confirmed = self.api.confirm_recent(self.store_deadline()).await;
-            confirmed.map_err(|error| errors::read(error, &"credentials".into()))?;
+            confirmed.map_err(|error| errors::read(error, &"credentials".into())).map_err(|mut status| {
+                status.message = status.message.replace("cannot serve reads", "cannot accept writes");
+                status
+            })?;
         }
         self.check_credential()
     }

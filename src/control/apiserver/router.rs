@@ -59,9 +59,9 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
     let _inflight = api.metrics.inflight();
     let encoding = ResponseEncoding::of(&request);
     let audit = AuditContext::begin(api.options.audit.clone(), from, &caller, &request);
-    let revision = api.store.shared().revision();
     let outcome = dispatch(Arc::clone(&api), from, caller, request, &mut summary, &audit).await;
-    let response = match outcome.and_then(|response| api.revocations.guard(summary.proof.as_ref(), revision, response))
+    let response = match outcome
+        .and_then(|response| api.revocations.guard(summary.proof.as_ref(), summary.checked, response))
     {
         Ok(response) => response,
         Err(status) => {
@@ -123,6 +123,8 @@ struct Summary {
     /// The impersonated user; empty for none.
     impersonated: String,
     proof: Option<Proof>,
+    /// The revision at which that was checked, if a later revocation withholds the response.
+    checked: Option<state::Revision>,
 }
 
 async fn dispatch(
@@ -174,6 +176,7 @@ async fn dispatch(
     let store_deadline = Instant::now() + store::DEADLINE.min(api.options.request_deadline);
     audit_attributes(audit, &route, &parts, query.as_ref().ok());
     let has_certificate = !caller.is_anonymous();
+    summary.checked = (!may_commit(&route, &parts.method)).then(|| api.store.shared().revision());
     summary.proof = parts.extensions.get().map(|shown| api.authenticator.check_certificate(from, shown)).transpose()?;
     let (real, token) = api.authenticator.caller(from, caller, &mut parts.headers, store_deadline).await?;
     if real.is_anonymous() || authentication::is_removed_master(&api.store, &real) {
@@ -273,8 +276,6 @@ async fn dispatch(
         }
         Route::Access(which) => {
             let class = if context.method == Method::GET { RequestClass::Read } else { RequestClass::Write };
-            // Such a write may end its own credential, and still gets its response.
-            summary.proof.take_if(|_| class == RequestClass::Write);
             let _permit = api.acquire(class, &context.caller).await?;
             within(deadline, Box::pin(barque_api::access::answer(&context, which, body))).await
         }
@@ -471,6 +472,17 @@ fn audit_attributes(audit: &AuditContext, route: &Result<Route, Status>, parts: 
             }
         }
         Ok(_) => {}
+    }
+}
+
+/// Whether a request may change something. Its caller must then learn the result, even if its credential has ended since.
+fn may_commit(route: &Result<Route, Status>, method: &Method) -> bool {
+    use BarqueApi::{BackupStore, History, Plan, Undelete, Why};
+    match route {
+        Ok(Route::Resource(target)) if target.subresource.as_deref() == Some("token") => false,
+        // The backup store hands out passwords.
+        Ok(Route::Review(..) | Route::Barque(Why | Plan | History | Undelete | BackupStore)) => false,
+        _ => !method.is_safe(),
     }
 }
 

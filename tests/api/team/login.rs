@@ -112,6 +112,15 @@ fn colleague_logs_in_with_one_command_and_again_when_the_session_ends() {
     provider.process.kill().unwrap();
     alice.is_refused(&format!("{login} --device"), "failed to reach the identity provider");
     bob.does("kubectl auth whoami", "oidc:bob");
+    // A write that ends its own session is still answered.
+    admin.does("kubectl create clusterrolebinding bob --clusterrole cluster-admin --user oidc:bob", "created");
+    cluster.settle().unwrap();
+    let (with_session, leader) =
+        (Person::with_user(&cluster, &json!({"token": token(&bob)})), cluster.leader().unwrap());
+    with_session.write("begin", r#"{"finish": false}"#);
+    let kubectl = format!("kubectl --server {}", url(&cluster, &leader.name));
+    with_session.does(&format!("{kubectl} create --raw /barque/v1/keys/replace -f begin"), "");
+    with_session.is_refused(&format!("{kubectl} get --raw /api"), "keys were replaced");
     for secret in [&first, &token(&bob), "client-secret"] {
         assert_nowhere(&cluster, secret);
     }

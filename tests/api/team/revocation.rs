@@ -1,10 +1,11 @@
 //! Revocation of the certificates of people.
 
+use client::{Call, Kubeconfig};
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::{require, until};
 
-use super::person::{Person, assert_ends, cluster, url};
+use super::person::{Person, assert_ends, cluster, send, url};
 
 #[test]
 fn revocation_ends_streams_on_a_follower_and_holds_across_a_failover() {
@@ -116,18 +117,21 @@ fn master_that_has_missed_a_revocation_passes_no_waiting_request_on() {
     let config = cluster.dir().join(&behind.name).join("config.json");
     let _restarted = admin.starts(&format!("barque master --config {}", config.display()), "master is ready");
 
-    eve.write("object", r#"{"metadata": {"name": "late"}}"#);
-    let path = "/api/v1/namespaces/default/configmaps";
-    let waiting = [format!("create --raw {path} -f object"), format!("get --raw {path}")];
-    let waiting = waiting.map(|line| eve.starts(&format!("kubectl {line}"), ""));
-    // What needs no quorum is still served.
-    until("both requests and this one", || {
-        let metrics = eve.tries("kubectl get --raw /metrics").unwrap();
-        metrics.lines().any(|line| line.contains("inflight") && line.ends_with(" 3"))
+    let (file, path) = (Kubeconfig::load(&eve.kubeconfig()).unwrap(), "/api/v1/namespaces/default/configmaps");
+    let connect = || file.client(file.endpoints().unwrap()).unwrap();
+    let calls = [Call::new(http::Method::POST, path).json(&json!({"metadata": {"name": "late"}})), Call::get(path)];
+    std::thread::scope(|scope| {
+        // A master without a leader gives a request up after two seconds.
+        let decided = |call: &Call| Some(send(&connect(), call.clone())).filter(|(status, _)| *status != 503);
+        let waiting = calls.map(|call| scope.spawn(move || until("a decision", || decided(&call))));
+        // What needs no quorum is still served.
+        until("both requests and this one", || {
+            send(&connect(), Call::get("/metrics")).1.contains("inflight_requests 3")
+        });
+        others.iter().for_each(|master| cluster.signal(master.pid, Signal::SIGCONT).unwrap());
+        for (status, body) in waiting.map(|request| request.join().unwrap()) {
+            assert!(status == 401 && body.contains("was revoked"), "{body}");
+        }
     });
-    others.iter().for_each(|master| cluster.signal(master.pid, Signal::SIGCONT).unwrap());
-    for output in waiting.map(assert_ends) {
-        assert!(output.contains("was revoked"), "{output}");
-    }
     assert!(!until("a list", || admin.tries("kubectl get configmaps")).contains("late"));
 }

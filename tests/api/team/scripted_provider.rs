@@ -161,4 +161,7 @@ fn faults_of_a_provider_and_abuse_of_the_login_are_refused_with_their_cause() {
 
     admin.does(&format!("barque auth oidc --issuer {url} --client-id web --required-claim hd=example.com"), "accepts");
     assert!(!admin.does("barque access", "admin").contains("carol"), "a new rule ends the sessions");
+    admin.does(&format!("barque auth oidc --issuer {url} --client-id next --username-claim sub"), "accepts");
+    admin.write("token", provider.token("1", &json!({"aud": "ci", "hd": "example.com"})));
+    admin.does("barque auth check < token", "User    carol");
 }

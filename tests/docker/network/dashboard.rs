@@ -72,6 +72,7 @@ fn dashboard_at_a_url_has_each_users_rights_and_survives_any_master() {
         strangers_get_only_the_login_page(&edge);
         link_works_once_and_ends_with_its_certificate(&edge, &browser, folder.path());
         barque(&edge, &provider.auth_line("barque"))?;
+        edge.machines.settle()?;
         single_sign_on_gives_the_users_own_rights(&edge, &browser, folder.path());
         session_survives_each_master(&mut edge, &browser);
         sessions_end_by_revocation_logout_and_disabling(&edge, &browser);

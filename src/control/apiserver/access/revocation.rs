@@ -78,9 +78,14 @@ impl Revocations {
 
     /// Withholds a response if the credential was revoked since the revision at which it was `checked`, and makes a stream
     /// break off when that happens later.
-    pub fn guard(&self, proof: Option<&Proof>, checked: Revision, response: Response) -> Result<Response, Status> {
+    pub fn guard(
+        &self,
+        proof: Option<&Proof>,
+        checked: Option<Revision>,
+        response: Response,
+    ) -> Result<Response, Status> {
         let state = self.store.shared();
-        if let Some(proof) = proof.filter(|_| state.revision() != checked) {
+        if let Some(proof) = proof.filter(|_| checked.is_some_and(|checked| checked != state.revision())) {
             proof.check(&state).map_err(crate::errors::unauthorized)?;
         }
         Ok(response.map(|body| if body.size_hint().exact().is_some() { body } else { self.guard_body(proof, body) }))

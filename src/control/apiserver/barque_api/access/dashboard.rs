@@ -48,6 +48,7 @@ pub async fn new_link(context: &RequestContext) -> Result<Link, Status> {
         _ => return Err(conflict("a link needs a user's own certificate, or a session of `barque login`")),
     };
     let state = latest(api).await?;
+    context.check_credential()?;
     let settings =
         dashboard(&state).ok_or_else(|| conflict("the dashboard has no URL: see `barque dashboard enable`"))?;
     let source = Source::Link { generation: settings.generation.clone(), parent, is_used: false };

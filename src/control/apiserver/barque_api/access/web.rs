@@ -129,7 +129,9 @@ async fn audited(
     let client = request.headers().get("x-real-ip").and_then(|value| value.to_str().ok()?.parse().ok());
     let client = client.unwrap_or(peer.ip());
     api.logins_by_proxy.of(&[peer.ip()]).admit_if(|| api.browser_logins.of(&[peer.ip(), client]).admit())?;
-    let _permit = api.pending_logins.try_acquire(&peer.ip().to_string()).ok_or_else(too_many)?;
+    // Links and logouts must work while the provider hangs.
+    let permit = || api.pending_logins.try_acquire(&peer.ip().to_string()).ok_or_else(too_many);
+    let _permit = (request.uri().path() == CALLBACK).then(permit).transpose()?;
     let (path, deadline) = (request.uri().path(), || Instant::now() + store::DEADLINE);
     let logged = Request::builder().method(request.method()).uri(path).body(reply::full(Bytes::new()));
     let mut logged = logged.map_err(Status::internal)?;
@@ -163,6 +165,7 @@ async fn log_in(
     audit.request_received(Instant::now() + store::DEADLINE).await?;
     let (outcome, response) = if request.method() == Method::POST {
         // Another user's link must not replace a session unnoticed.
+        super::request::latest(api).await?;
         if session(api, headers).await?.is_ok() {
             return Err(Status::new(409, "Conflict", "You are already logged in. To use this link, log out first."));
         }
