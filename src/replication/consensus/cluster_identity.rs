@@ -8,7 +8,7 @@ use openraft::EntryPayload;
 
 use crate::raft_storage::state_machine::Applied;
 use crate::types::{Entry, Membership};
-use crate::{Error, Member, codec};
+use crate::{Error, Member, codec, formats};
 
 /// Bytes of the log that are read at once.
 const STEP_BYTES: usize = 8 << 20;
@@ -33,10 +33,10 @@ pub fn assign_to_cluster(storage: &Storage, cluster: &str, members: &[Member]) -
         let Some((last, _)) = entries.last() else { break };
         next = last + 1;
         for (index, bytes) in entries {
-            let mut entry: Entry = codec::decode("a log entry", &bytes)?;
+            let mut entry: Entry = formats::decode("a log entry", &bytes)?;
             if let EntryPayload::Membership(membership) = &entry.payload {
                 entry.payload = EntryPayload::Membership(with_addresses(membership, members));
-                batch.append(index, codec::encode("a log entry", &entry)?);
+                batch.append(index, formats::encode("a log entry", &entry)?);
             }
         }
     }
@@ -80,7 +80,7 @@ mod tests {
         batch.applied(codec::encode("the applied state", &applied).unwrap());
         let payloads = [EntryPayload::Membership(old.clone()), EntryPayload::Blank, EntryPayload::Membership(old)];
         for (index, payload) in (1..).zip(payloads) {
-            batch.append(index, codec::encode("a log entry", &Entry { log_id: at(index), payload }).unwrap());
+            batch.append(index, formats::encode("a log entry", &Entry { log_id: at(index), payload }).unwrap());
         }
         storage.write(&batch, Durability::Synced).unwrap();
         storage.claim(&Owner { cluster: "one".into(), id: 7 }).unwrap();
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!((applied.last, *applied.membership.log_id()), (Some(at(2)), Some(at(1))));
         let mut found = vec![applied.membership.membership().clone()];
         for (_, bytes) in storage.read_log(1..4, usize::MAX).unwrap() {
-            let entry: Entry = codec::decode("a log entry", &bytes).unwrap();
+            let entry: Entry = formats::decode("a log entry", &bytes).unwrap();
             if let EntryPayload::Membership(membership) = entry.payload {
                 found.push(membership);
             }

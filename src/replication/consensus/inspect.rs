@@ -8,7 +8,7 @@ use openraft::EntryPayload;
 use state::{Command, State};
 
 use crate::raft_storage::state_machine::{self, Applied};
-use crate::{Error, codec, types};
+use crate::{Error, codec, formats, types};
 
 /// The id of a log entry, ordered as Raft compares logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,19 +52,19 @@ pub enum Content {
 /// # Errors
 /// [`Error::Record`] when it is damaged; likewise below.
 pub fn vote(bytes: &[u8]) -> Result<Vote, Error> {
-    let vote: types::Vote = codec::decode("the vote", bytes)?;
+    let vote: types::Vote = formats::decode("the vote", bytes)?;
     let leader = vote.leader_id();
     Ok(Vote { term: leader.get_term(), master: leader.voted_for().unwrap_or(0), won: vote.is_committed() })
 }
 
 /// Decodes the log id at the beginning of a log entry, or that of the last purged entry.
 pub fn log_id(bytes: &[u8]) -> Result<LogId, Error> {
-    codec::decode::<types::LogId>("a log id", bytes).map(LogId::from)
+    formats::decode::<types::LogId>("a log id", bytes).map(LogId::from)
 }
 
 /// Decodes the content of a log entry.
 pub fn content(bytes: &[u8]) -> Result<Content, Error> {
-    Ok(match codec::decode::<types::Entry>("a log entry", bytes)?.payload {
+    Ok(match formats::decode::<types::Entry>("a log entry", bytes)?.payload {
         EntryPayload::Blank => Content::Blank,
         EntryPayload::Normal(payload) => Content::Command(payload.command()?.clone()),
         EntryPayload::Membership(membership) => Content::Voters(membership.get_joint_config().clone()),

@@ -3,6 +3,7 @@
 //!
 //! - `quorum`: whether enough masters answer, in words.
 //! - `raft_storage`: log, vote, state machine and snapshots, as openraft asks for them.
+//! - `formats`: the bytes of Raft's records and messages.
 //! - `leadership`: elections, the tenure of a leader, transfer of leadership.
 //! - `membership`: learners, voters and their addresses.
 //! - `levels`: which masters know the next level of the cluster.
@@ -31,6 +32,7 @@ mod codec;
 mod consensus;
 mod counters;
 mod error;
+mod formats;
 pub mod inspect;
 mod integrity;
 mod leadership;

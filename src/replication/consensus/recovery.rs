@@ -17,7 +17,7 @@ use crate::raft_storage::state_machine::{self, Applied};
 use crate::raft_storage::writer::table_of;
 use crate::rollback::emptied;
 use crate::types::{Entry, LogId, Membership, Vote};
-use crate::{Error, Member, codec};
+use crate::{Error, Member, codec, formats};
 
 /// Bytes of the log that are read at once.
 const STEP_BYTES: usize = 8 << 20;
@@ -60,14 +60,14 @@ impl Remains {
             ));
         }
         let (mut applied, mut state) = state_machine::load(storage, None)?;
-        let vote: Option<Vote> = storage.vote()?.map(|bytes| codec::decode("the vote", &bytes)).transpose()?;
+        let vote: Option<Vote> = storage.vote()?.map(|bytes| formats::decode("the vote", &bytes)).transpose()?;
         let (mut next, mut unapplied) = (applied.last.map_or(0, |last| last.index + 1), 0);
         loop {
             let entries = storage.read_log(next..u64::MAX, STEP_BYTES)?;
             let Some((last, _)) = entries.last() else { break };
             next = last + 1;
             for (index, bytes) in entries {
-                let entry: Entry = codec::decode("a log entry", &bytes)?;
+                let entry: Entry = formats::decode("a log entry", &bytes)?;
                 match &entry.payload {
                     EntryPayload::Blank => {}
                     EntryPayload::Membership(membership) => {
@@ -130,8 +130,8 @@ impl Remains {
         });
         storage.install(rows, &codec::encode("the applied state", &applied)?)?;
         let mut batch = Batch::new();
-        batch.purge(index, codec::encode("the last purged log id", &last)?);
-        batch.vote(codec::encode("the vote", &Vote::new(term, owner.id))?);
+        batch.purge(index, formats::encode("the last purged log id", &last)?);
+        batch.vote(formats::encode("the vote", &Vote::new(term, owner.id))?);
         storage.write(&batch, Durability::Synced)?;
         storage.snapshots().remove_all()?;
         storage.change_cluster(&owner.cluster)?;
@@ -178,7 +178,7 @@ mod tests {
         let payloads =
             [EntryPayload::Membership(three), EntryPayload::Normal(create("a")), EntryPayload::Normal(create("bc"))];
         for (index, payload) in (0..).zip(payloads) {
-            batch.append(index, codec::encode("a log entry", &Entry { log_id: at(index), payload }).unwrap());
+            batch.append(index, formats::encode("a log entry", &Entry { log_id: at(index), payload }).unwrap());
         }
         storage.write(&batch, Durability::Synced).unwrap();
 

@@ -4,6 +4,7 @@
 pub(crate) mod cluster;
 mod disk_failure;
 mod reads_and_writes;
+mod released;
 mod rollbacks;
 mod snapshots;
 mod suite;

@@ -19,7 +19,7 @@ use crate::quorum::is_quorum;
 use crate::raft_storage::state_machine::load_applied;
 use crate::rollback::{Mark, Span, emptied, stored_span};
 use crate::types::{Member, Vote};
-use crate::{Error, codec};
+use crate::{Error, formats};
 
 /// What a master needs for its repair. Its owner stores it outside the database, which may then be unreadable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl LastKnown {
 
     /// Adds the vote and the applied entry if they are still readable: after a crash they are newer. Blocks.
     pub fn update_from(&mut self, storage: &Storage) {
-        let vote = storage.vote().ok().flatten().and_then(|bytes| codec::decode::<Vote>("the vote", &bytes).ok());
+        let vote = storage.vote().ok().flatten().and_then(|bytes| formats::decode::<Vote>("the vote", &bytes).ok());
         let committed = load_applied(storage).ok().and_then(|applied| applied.last);
         self.progress = self.progress.merge(Mark { term: vote.map_or(0, |it| it.leader_id().get_term()), committed });
         self.span = self.span.into_iter().chain(stored_span(storage, &self.cluster)).max_by_key(|span| span.last);

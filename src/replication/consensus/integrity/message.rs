@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::formats;
 use crate::rollback::{Mark, Span};
 use crate::types::{LogId, Member};
 
@@ -51,6 +52,7 @@ pub struct Digests {
 pub struct RepairRequest {
     pub damage: Damage,
     /// The last entry that it is known to have applied, and the tenure of that entry.
+    #[serde(with = "formats")]
     pub applied: Option<LogId>,
     pub span: Option<Span>,
     /// Its clearance lacks only a new entry, which the leader is to commit.

@@ -4,11 +4,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::AppendEntriesResponse;
 use state::Command;
 use tokio::time::{Instant, timeout};
 
 use crate::consensus::Inner;
+use crate::formats::RemoteError;
 use crate::integrity::comparison::SAMPLES_MAX;
 use crate::integrity::message::{Assessment, Damage, Digests, RepairRequest, Stage};
 use crate::leadership::election::{Voter, grants_pre_vote};
@@ -71,7 +73,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             if matches!(answer, Ok(AppendEntriesResponse::Success)) && last >= committed {
                 inner.monitor.record_catch_up(term, committed).await;
             }
-            Response::AppendEntries(answer)
+            Response::AppendEntries(answer.map_err(RemoteError::failure))
         }
         Request::Vote(vote) => {
             let term = vote.vote.leader_id().get_term();
@@ -83,7 +85,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
                 inner.contact.record_message();
             }
-            Response::Vote(answer)
+            Response::Vote(answer.map_err(RemoteError::failure))
         }
         Request::InstallSnapshot(chunk) => {
             let vote = chunk.vote;
@@ -95,7 +97,12 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             if answer.as_ref().is_ok_and(|answer| answer.vote == vote) {
                 inner.contact.record_message();
             }
-            Response::InstallSnapshot(answer)
+            Response::InstallSnapshot(answer.map_err(|error| match error {
+                RaftError::APIError(InstallSnapshotError::SnapshotMismatch(chunk)) => {
+                    RemoteError::unexpected_chunk(chunk.got.id, chunk.got.offset)
+                }
+                RaftError::Fatal(error) => RemoteError::failure(error),
+            }))
         }
         Request::PreVote(ask) => {
             let voter = voter(&inner);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
@@ -13,6 +12,7 @@ use store::{NodeHeartbeat, UsageRequest, UsageResponse};
 
 use super::frame::Frame;
 use crate::Member;
+use crate::formats::{self, RemoteError};
 use crate::integrity::message::{Assessment, Digests, RepairRequest};
 use crate::leadership::api_address::Offer;
 use crate::rollback::Report;
@@ -83,6 +83,7 @@ pub struct PreVote {
     /// The term that the election would have.
     pub term: u64,
     /// The last entry of the candidate.
+    #[serde(with = "formats")]
     pub last_log_id: Option<LogId>,
 }
 
@@ -92,11 +93,11 @@ pub enum Request {
     /// Checks the connection. The response `Refused` means that the disk is nearly full.
     Ping,
     /// Raft's AppendEntries.
-    AppendEntries(AppendEntriesRequest<TypeConfig>),
+    AppendEntries(#[serde(with = "formats")] AppendEntriesRequest<TypeConfig>),
     /// Raft's RequestVote.
-    Vote(VoteRequest<u64>),
+    Vote(#[serde(with = "formats")] VoteRequest<u64>),
     /// Raft's InstallSnapshot, with one chunk of the snapshot.
-    InstallSnapshot(InstallSnapshotRequest<TypeConfig>),
+    InstallSnapshot(#[serde(with = "formats")] InstallSnapshotRequest<TypeConfig>),
     /// Asks whether this master would vote for the sender.
     PreVote(PreVote),
     /// To the leader: the read index for reads that have just arrived.
@@ -120,7 +121,7 @@ pub enum Request {
     /// From the leader, if the receiver's [`Features`] allow it: asks with which voters it is connected.
     ConnectedVoters,
     /// From level 3 on: asks for the digests of the receiver's state after these entries.
-    Digests(Vec<LogId>),
+    Digests(#[serde(with = "formats")] Vec<LogId>),
     /// From level 3 on, from a damaged master: asks whether it may give up its data.
     Repair(RepairRequest),
     /// From the leader, if the receiver's [`Features`] allow it: asks whether it could lead and announce the API address.
@@ -133,16 +134,16 @@ pub enum Response {
     /// Success.
     Done,
     /// Response to [`Request::AppendEntries`].
-    AppendEntries(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
+    AppendEntries(#[serde(with = "formats")] Result<AppendEntriesResponse<u64>, RemoteError>),
     /// Response to [`Request::Vote`].
-    Vote(Result<VoteResponse<u64>, RaftError<u64>>),
+    Vote(#[serde(with = "formats")] Result<VoteResponse<u64>, RemoteError>),
     /// Response to [`Request::InstallSnapshot`].
-    InstallSnapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
+    InstallSnapshot(#[serde(with = "formats")] Result<InstallSnapshotResponse<u64>, RemoteError>),
     /// Whether the pre-vote is granted, and the term of the responding master: a candidate with an older one must catch
     /// up before it can win.
     PreVote(bool, u64),
     /// The read index: an entry that is committed, and on the leader's disk.
-    ReadIndex(LogId),
+    ReadIndex(#[serde(with = "formats")] LogId),
     /// The outcome of each transaction, in order.
     Propose(Vec<ProposeOutcome>),
     /// Not done; retryable: this master is not the leader, or has no quorum.
@@ -171,6 +172,7 @@ pub enum ProposeOutcome {
     /// Applied by the leader, with this entry of the log.
     Answered {
         /// The entry.
+        #[serde(with = "formats")]
         at: LogId,
         /// The answer of the state machine.
         answer: Answer,
@@ -260,7 +262,7 @@ mod tests {
         let disk = disk_error(ErrorVerb::Write, &io::Error::other("it is full"));
         vec![
             Response::AppendEntries(Ok(AppendEntriesResponse::PartialSuccess(Some(at(6))))),
-            Response::AppendEntries(Err(disk.into())),
+            Response::AppendEntries(Err(RemoteError::failure(disk))),
             Response::Vote(Ok(VoteResponse::new(Vote::new(4, 2), Some(at(5)), true))),
             Response::InstallSnapshot(Ok(InstallSnapshotResponse { vote: Vote::new_committed(3, 1) })),
             Response::PreVote(true, 3),

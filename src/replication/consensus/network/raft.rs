@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use base::Stopping;
 use openraft::error::{
-    Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError,
-    Timeout, Unreachable,
+    Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout,
+    Unreachable,
 };
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
@@ -33,6 +33,7 @@ use super::refill::Refill;
 use super::snapshot_sender::SnapshotSender;
 use crate::Member;
 use crate::counters::{Counters, count};
+use crate::formats::RemoteError;
 use crate::integrity::Findings;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::Appended;
@@ -254,10 +255,10 @@ impl RaftPeer {
         Ok(Sent { vote, prev, last, acknowledged, pending })
     }
 
-    fn answer<T, E: std::error::Error>(&self, answer: Option<Result<T, E>>) -> Result<T, Failure<E>> {
+    fn answer<T, E: std::error::Error>(answer: Option<Result<T, RemoteError>>) -> Result<T, Failure<E>> {
         match answer {
             Some(Ok(answer)) => Ok(answer),
-            Some(Err(error)) => Err(RPCError::RemoteError(RemoteError::new(self.target, error))),
+            Some(Err(error)) => Err(RPCError::Network(NetworkError::new(&error))),
             None => Err(RPCError::Network(NetworkError::new(&super::frame::invalid("mismatched response")))),
         }
     }
@@ -335,7 +336,7 @@ impl RaftPeer {
             Response::Unavailable(reason) => return Err(unavailable(&reason)),
             _ => None,
         };
-        let answer = translate_response(self.answer(answer)?, last, asked);
+        let answer = translate_response(Self::answer(answer)?, last, asked);
         self.skipping.record_response();
         match answer {
             AppendEntriesResponse::Success => self.acknowledge(vote, asked, committed, began),
@@ -403,7 +404,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
     ) -> Result<VoteResponse<u64>, Failure<RaftError<u64>>> {
         self.check(rpc.vote)?;
         let answer = self.call(RPCTypes::Vote, Request::Vote(rpc), &option).await?;
-        let answer = self.answer(if let Response::Vote(answer) = answer { Some(answer) } else { None })?;
+        let answer = Self::answer(if let Response::Vote(answer) = answer { Some(answer) } else { None })?;
         if answer.vote_granted {
             let mark = Mark { term: answer.vote.leader_id().get_term(), committed: None };
             self.network.monitor.record_progress(self.target, mark);

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Snapshot;
-use openraft::error::{Fatal, RaftError};
 use openraft::raft::InstallSnapshotRequest;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -17,6 +16,7 @@ use super::link::CallError;
 use super::message::{Request, Response};
 use super::peer::Peer;
 use super::raft::Network;
+use crate::formats::RemoteError;
 use crate::raft_storage::snapshot::{Meta, last_index};
 use crate::types::{TypeConfig, Vote};
 
@@ -78,7 +78,7 @@ impl SnapshotSender<'_> {
     }
 
     /// Each attempt reads the whole snapshot. A follower that is restarted is tried again at once.
-    async fn back_off(&self, error: &Fatal<u64>) -> String {
+    async fn back_off(&self, error: &RemoteError) -> String {
         let delay =
             RETRY_AFTER * (1 << self.network.followers.record_refusal(self.target, self.vote).min(RETRY_DOUBLINGS));
         warn!(peer = self.target, %error, retry_in = ?delay, "a follower failed to store a snapshot; check its disk");
@@ -99,7 +99,9 @@ impl SnapshotSender<'_> {
             let answer = async { self.peer.send(&request, Instant::now() + CHUNK_DEADLINE).await?.response().await };
             match answer.await {
                 Ok(Response::InstallSnapshot(Ok(answer))) => return Ok(answer.vote),
-                Ok(Response::InstallSnapshot(Err(RaftError::Fatal(error)))) => return Err(self.back_off(&error).await),
+                Ok(Response::InstallSnapshot(Err(error @ RemoteError::Failure(_)))) => {
+                    return Err(self.back_off(&error).await);
+                }
                 Ok(other) => return Err(format!("the follower refused a snapshot: {other:?}")),
                 Err(CallError::Lost) if attempts < ATTEMPTS_MAX => attempts += 1,
                 Err(error) => return Err(error.to_string()),

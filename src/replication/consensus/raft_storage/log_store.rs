@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::writer::{Job, Writer};
 use crate::types::{DiskError, Entry, LogId, TypeConfig, Vote, disk_error, gone};
-use crate::{Limits, codec};
+use crate::{Limits, formats};
 
 /// Memory of an entry beside its payload.
 const ENTRY_OVERHEAD: usize = 200;
@@ -222,12 +222,12 @@ fn read_disk(storage: &Storage, range: Range<u64>, bytes_max: usize) -> Result<V
     records.iter().map(|(_, bytes)| read_record("a log entry", bytes)).collect()
 }
 
-fn read_record<T: serde::de::DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DiskError> {
-    codec::decode(what, bytes).map_err(|error| disk_error(ErrorVerb::Read, &error))
+fn read_record<T: formats::Format>(what: &'static str, bytes: &[u8]) -> Result<T, DiskError> {
+    formats::decode(what, bytes).map_err(|error| disk_error(ErrorVerb::Read, &error))
 }
 
-fn write_record<T: serde::Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, DiskError> {
-    codec::encode(what, value).map_err(|error| disk_error(ErrorVerb::Write, &error))
+fn write_record<T: formats::Format>(what: &'static str, value: &T) -> Result<Vec<u8>, DiskError> {
+    formats::encode(what, value).map_err(|error| disk_error(ErrorVerb::Write, &error))
 }
 
 /// Runs disk reads on a thread for blocking work.

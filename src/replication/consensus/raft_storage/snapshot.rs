@@ -13,7 +13,7 @@ use crate::counters::{Counters, count};
 use crate::raft_storage::log_store::blocking;
 use crate::raft_storage::snapshot_file::SnapshotFile;
 use crate::types::{DiskError, LogId, Member, Membership, TypeConfig, disk_error};
-use crate::{Error, codec};
+use crate::{Error, codec, formats};
 
 pub type Meta = SnapshotMeta<u64, Member>;
 
@@ -53,7 +53,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<SnapshotFile, Error> {
     let mut writer = storage.snapshots().create()?;
-    writer.write(&codec::encode("the snapshot header", meta)?)?;
+    writer.write(&formats::encode("the snapshot header", meta)?)?;
     let mut record = Vec::new();
     for row in state.rows() {
         record.clear();
@@ -69,7 +69,7 @@ pub fn read_meta(file: &SnapshotFile) -> Result<Meta, Error> {
     let head = Reader::begin(Cursor::new(Arc::clone(file.file())), file.path())?.next().unwrap_or_else(|| {
         Err(database::Error::Damaged { place: file.path().to_owned(), reason: "the snapshot is empty".into() })
     })?;
-    codec::decode("the snapshot header", &head)
+    formats::decode("the snapshot header", &head)
 }
 
 /// Reads the rows of a snapshot and checks each.

@@ -23,7 +23,7 @@ use crate::raft_storage::snapshot_file::SnapshotFile;
 use crate::raft_storage::snapshot_policy::{Policy, state_bytes};
 use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
 use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
-use crate::{Error, codec};
+use crate::{Error, codec, formats};
 
 /// Name of [`Applied`] in errors.
 const APPLIED: &str = "the applied state";
@@ -54,8 +54,10 @@ pub struct StateMachine {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Applied {
     /// The last applied entry.
+    #[serde(with = "formats")]
     pub last: Option<LogId>,
     /// The membership, as of that entry.
+    #[serde(with = "formats")]
     pub membership: Membership,
 }
 
@@ -284,7 +286,7 @@ pub fn load_rows(
 /// The newest snapshot, which must have all purged entries and reach the index `known`. `None` if none is needed yet.
 fn latest_snapshot(storage: &Storage, known: u64) -> Result<Option<Snapshot<TypeConfig>>, Error> {
     let purged: Option<LogId> =
-        storage.last_purged()?.map(|bytes| codec::decode("the last purged log id", &bytes)).transpose()?;
+        storage.last_purged()?.map(|bytes| formats::decode("the last purged log id", &bytes)).transpose()?;
     let snapshot = match storage.snapshots().latest()? {
         Some(path) => {
             let file = SnapshotFile::open(storage.snapshots(), path)?;

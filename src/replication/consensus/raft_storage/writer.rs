@@ -17,8 +17,8 @@ use state::{Row, Write};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::codec;
 use crate::counters::Counters;
+use crate::formats;
 use crate::raft_storage::durability::Durability;
 use crate::types::{DiskError, Entry, LogId, TypeConfig};
 
@@ -213,7 +213,7 @@ impl Step {
         match job {
             Job::Append { entries, last, flushed } => {
                 for entry in entries {
-                    let bytes = codec::encode("a log entry", &entry).map_err(|error| error.to_string())?;
+                    let bytes = formats::encode("a log entry", &entry).map_err(|error| error.to_string())?;
                     self.bytes += bytes.len();
                     self.entries += 1;
                     self.batch.append(entry.log_id.index, bytes);

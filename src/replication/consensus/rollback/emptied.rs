@@ -6,7 +6,7 @@ use super::ledger::Ledger;
 use super::record;
 use super::report::Mark;
 use crate::types::{NO_MASTER, Vote};
-use crate::{Error, codec};
+use crate::{Error, formats};
 
 /// Writes into an empty storage that its master must reach `target` before it votes. Blocks.
 pub fn prepare(storage: &Storage, owner: &Owner, target: Mark) -> Result<(), Error> {
@@ -16,7 +16,7 @@ pub fn prepare(storage: &Storage, owner: &Owner, target: Mark) -> Result<(), Err
     ledger.record.was_emptied = true;
     let mut batch = Batch::new();
     // With a vote, a founder cannot found the cluster again either.
-    batch.vote(codec::encode("the vote", &Vote::new(target.term, NO_MASTER))?);
+    batch.vote(formats::encode("the vote", &Vote::new(target.term, NO_MASTER))?);
     batch.progress(record::encode(&ledger.record)?);
     Ok(storage.write(&batch, Durability::Synced)?)
 }

@@ -11,29 +11,29 @@ use super::record;
 use super::report::Mark;
 use crate::raft_storage::state_machine::load_applied;
 use crate::types::{LogId, Vote};
-use crate::{Error, codec};
+use crate::{Error, formats};
 
 const PURGED: &str = "the last purged log id";
 
 /// Repairs the storage of this master if it needs that. Blocks.
 pub fn repair(storage: &Storage, owner: &Owner) -> Result<(), Error> {
-    let purged: Option<LogId> = storage.last_purged()?.map(|bytes| codec::decode(PURGED, &bytes)).transpose()?;
+    let purged: Option<LogId> = storage.last_purged()?.map(|bytes| formats::decode(PURGED, &bytes)).transpose()?;
     let applied = load_applied(storage)?.last;
     let mut batch = Batch::new();
     if purged <= applied {
         // openraft completes the purge itself only if the log ends in no later term than the snapshot.
         let last = storage.log_bounds()?.map(|(_, last)| last);
         if let Some(applied) = applied.filter(|applied| last.is_some_and(|last| last < applied.index)) {
-            batch.purge(applied.index, codec::encode(PURGED, &applied)?);
+            batch.purge(applied.index, formats::encode(PURGED, &applied)?);
             storage.write(&batch, Durability::Synced)?;
         }
         return Ok(());
     }
-    let vote: Option<Vote> = storage.vote()?.map(|bytes| codec::decode("the vote", &bytes)).transpose()?;
+    let vote: Option<Vote> = storage.vote()?.map(|bytes| formats::decode("the vote", &bytes)).transpose()?;
     let term = vote.map_or(0, |vote| vote.leader_id().get_term());
     let mut ledger = Ledger::new(owner.id, &owner.cluster, record::load(storage)?);
     ledger.record_rollback(Mark { term, committed: purged }, term);
-    batch.reset_log(applied.map(|id| codec::encode(PURGED, &id)).transpose()?);
+    batch.reset_log(applied.map(|id| formats::encode(PURGED, &id)).transpose()?);
     batch.progress(record::encode(&ledger.record)?);
     storage.write(&batch, Durability::Synced)?;
     let [purged, applied] = [purged, applied].map(|id| id.map(|id| id.index));
@@ -58,10 +58,10 @@ mod tests {
         let snapshot = LogId::new(CommittedLeaderId::new(4, 1), 20);
         let mut batch = Batch::new();
         batch.append(10, b"an uncommitted entry of term 5".to_vec());
-        batch.applied(codec::encode("it", &Applied { last: Some(snapshot), ..Applied::default() }).unwrap());
+        batch.applied(crate::codec::encode("it", &Applied { last: Some(snapshot), ..Applied::default() }).unwrap());
         storage.write(&batch, Durability::Synced).unwrap();
         repair(&storage, &Owner { cluster: "c".into(), id: 1 }).unwrap();
         assert_eq!(storage.log_bounds().unwrap(), None);
-        assert_eq!(storage.last_purged().unwrap(), Some(codec::encode(PURGED, &snapshot).unwrap()));
+        assert_eq!(storage.last_purged().unwrap(), Some(formats::encode(PURGED, &snapshot).unwrap()));
     }
 }

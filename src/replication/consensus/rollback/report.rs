@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::formats;
 use crate::types::LogId;
 
 /// Progress of a master that only a rollback can undo: terms only grow, and committed entries are never truncated.
@@ -12,6 +13,7 @@ pub struct Mark {
     /// The term of a vote on its disk.
     pub term: u64,
     /// A committed entry on its disk.
+    #[serde(with = "formats")]
     pub committed: Option<LogId>,
 }
 
@@ -55,6 +57,7 @@ impl Span {
 /// one tenure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
+    #[serde(with = "formats")]
     pub id: LogId,
     pub checksum: u32,
 }
@@ -67,6 +70,7 @@ pub struct Position {
     /// Its term, and the last entry that it applied.
     pub progress: Mark,
     /// The last entry of its log.
+    #[serde(with = "formats")]
     pub last: Option<LogId>,
     /// The tenure of the last entry that it applied.
     pub span: Option<Span>,

@@ -45,7 +45,7 @@ fn follower_whose_log_was_purged_beyond_its_state_catches_up() {
     (0..5).for_each(|round| drop(cluster.nodes[leader].write("a", &round.to_string()).unwrap()));
     let purged = cluster.nodes[leader].live().consensus.inner().last_log_id().unwrap();
     let mut batch = Batch::new();
-    batch.purge(purged.index, crate::codec::encode("the last purged log id", &purged).unwrap());
+    batch.purge(purged.index, crate::formats::encode("the last purged log id", &purged).unwrap());
     Storage::open(&cluster.nodes[behind].dir).unwrap().write(&batch, Durability::Synced).unwrap();
     cluster.nodes[leader].write("b", "1").unwrap();
     cluster.start(behind);
