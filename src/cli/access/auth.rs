@@ -46,7 +46,8 @@ fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<Stri
     let mut entry = former.and_then(|former| former.issuer(&args.issuer)).cloned().unwrap_or_default();
     entry["issuer"]["url"] = json!(args.issuer);
     if !has_audience(&entry, &args.client_id) {
-        let replaced = former.and_then(|former| Some(former.login.as_ref()?.client_id.as_str()));
+        let login = former.and_then(|former| former.login.as_ref()).filter(|login| login.issuer == args.issuer);
+        let replaced = login.map(|login| login.client_id.as_str());
         let kept = entry["issuer"]["audiences"].as_array().into_iter().flatten().filter(|it| it.as_str() != replaced);
         entry["issuer"]["audiences"] = kept.cloned().chain([json!(args.client_id)]).collect();
         if entry["issuer"]["audiences"][1].is_string() {
@@ -216,4 +217,26 @@ async fn show(options: &AdministratorOptions) -> Result<(), Error> {
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn new_client_replaces_only_the_audience_of_logins_at_the_same_issuer() {
+        let entry = |url: &str| json!({"issuer": {"url": url, "audiences": ["barque"]}});
+        let former = json!({"configuration": {"jwt": [entry("https://a"), entry("https://b")]},
+            "login": {"issuer": "https://a", "clientId": "barque", "scopes": [], "sessionSeconds": 60}});
+        let former: Authentication = serde_json::from_value(former).unwrap();
+        for (url, audiences) in [("https://a", json!(["web"])), ("https://b", json!(["barque", "web"]))] {
+            let line = ["oidc", "--issuer", url, "--client-id", "web"];
+            let matches = OidcArgs::augment_args(Command::new("oidc")).try_get_matches_from(line).unwrap();
+            let configuration = with_issuer(Some(&former), &OidcArgs::from_arg_matches(&matches).unwrap(), None);
+            let changed = Authentication { configuration, login: None };
+            assert_eq!(changed.issuer(url).unwrap()["issuer"]["audiences"], audiences, "{url}");
+        }
+    }
 }

@@ -51,6 +51,8 @@ pub async fn replace(context: &RequestContext, request: Configure) -> Result<Aut
     changes.extend(records::replacement(&state, Authentication::NAME, settings.as_ref())?);
     if !dry_run && !changes.is_empty() {
         let unchanged = records::unchanged::<Authentication>(&state, Authentication::NAME);
+        // Discovery may have taken seconds.
+        context.confirm_credential().await?;
         commit(api, &context.caller.user, vec![unchanged], changes).await?;
         let issuers: Vec<&str> = settings.iter().flat_map(Authentication::issuers).map(|(url, _)| url).collect();
         context.annotate("access.barque/issuers", issuers.join(" "));
