@@ -165,7 +165,7 @@ async fn dispatch(
             summary.verb = JOIN;
             let deadline = Instant::now() + api.options.request_deadline;
             audit.request_received(deadline).await?;
-            return within(deadline, barque_api::join(&api, from, &parts.method, body)).await;
+            return within(deadline, Box::pin(barque_api::join(&api, from, &parts.method, body))).await;
         }
         Ok(Route::Access(AccessApi::Login)) => {
             let answering = barque_api::access::login::answer(&api, from.ip(), audit, &parts.method, body);
@@ -255,6 +255,7 @@ async fn dispatch(
         warnings: Mutex::default(),
         audit: Arc::clone(audit),
     };
+    // Large handlers are boxed: a future is as large as its largest branch, and is copied several times per request.
     match route {
         Route::Health(_) | Route::Version => Err(Status::no_such_path()),
         Route::Metrics => {
@@ -282,16 +283,16 @@ async fn dispatch(
         Route::Barque(which) => {
             let class = if which == BarqueApi::Heartbeat { RequestClass::Heartbeat } else { RequestClass::Read };
             let _permit = api.acquire(class, &context.caller).await?;
-            within(deadline, barque_api::answer(&context, which, body)).await
+            within(deadline, Box::pin(barque_api::answer(&context, which, body))).await
         }
         Route::OpenId(which) => {
             require_read(&context.method)?;
-            within(deadline, openid::answer(&context, which)).await
+            within(deadline, Box::pin(openid::answer(&context, which))).await
         }
         Route::Document => {
             require_read(&context.method)?;
             let _permit = api.acquire(RequestClass::Read, &context.caller).await?;
-            within(deadline, document(&context)).await
+            within(deadline, Box::pin(document(&context))).await
         }
         Route::Delegated(Delegate::Metrics(version)) => {
             let request = RequestInfo::read(&context.method, context.uri.path(), &context.query)?;
@@ -306,7 +307,7 @@ async fn dispatch(
             summary.verb = request.verb;
             summary.resource = format!("*.{}", server.group);
             let permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
-            aggregated::answer(&context, &request, &server, ClientStream { body, upgrade, permit }).await
+            Box::pin(aggregated::answer(&context, &request, &server, ClientStream { body, upgrade, permit })).await
         }
         Route::Review(group, plural, namespace) => {
             if context.method != Method::POST {
@@ -324,7 +325,7 @@ async fn dispatch(
             within(deadline, async {
                 let bytes = body::read(body, options.body_bytes_max).await?;
                 context.audit.record_request(&context.headers, &bytes);
-                let handler = pin!(reviews::answer(&context, group, plural, &namespace, &bytes));
+                let handler = pin!(Box::pin(reviews::answer(&context, group, plural, &namespace, &bytes)));
                 permit.pacer.run(handler, bytes.len() >= LARGE_BODY_BYTES).await
             })
             .await
@@ -393,7 +394,9 @@ async fn resource(
         let handler = pin!(async {
             context.audit.record_request(&context.headers, &bytes);
             match (sub, verb) {
-                (Some(sub), _) => subresource::answer(context, target, sub, verb, &bytes, permit, upgrade).await,
+                (Some(sub), _) => {
+                    Box::pin(subresource::answer(context, target, sub, verb, &bytes, permit, upgrade)).await
+                }
                 (None, Verb::Get) => get::get(context, target).await,
                 (None, Verb::List) => list::list(context, target, permit).await,
                 (None, Verb::Watch) => {
@@ -408,11 +411,11 @@ async fn resource(
                     )
                     .await
                 }
-                (None, Verb::Create) => create::create(context, target, &bytes).await,
-                (None, Verb::Update) => update::update(context, target, &bytes).await,
-                (None, Verb::Patch) => patch::patch(context, target, &bytes).await,
-                (None, Verb::Delete) => delete::delete(context, target, &bytes).await,
-                (None, Verb::DeleteCollection) => delete::collection(context, target, &bytes).await,
+                (None, Verb::Create) => Box::pin(create::create(context, target, &bytes)).await,
+                (None, Verb::Update) => Box::pin(update::update(context, target, &bytes)).await,
+                (None, Verb::Patch) => Box::pin(patch::patch(context, target, &bytes)).await,
+                (None, Verb::Delete) => Box::pin(delete::delete(context, target, &bytes)).await,
+                (None, Verb::DeleteCollection) => Box::pin(delete::collection(context, target, &bytes)).await,
                 (None, Verb::Options) => Err(errors::method_not_allowed()),
             }
         });
@@ -477,11 +480,13 @@ fn audit_attributes(audit: &AuditContext, route: &Result<Route, Status>, parts: 
 
 /// Whether a request may change something. Its caller must then learn the result, even if its credential has ended since.
 fn may_commit(route: &Result<Route, Status>, method: &Method) -> bool {
-    use BarqueApi::{BackupStore, History, Plan, Undelete, Why};
+    use BarqueApi::{BackupStore, Heartbeat, History, Plan, Undelete, Usage, Why};
     match route {
         Ok(Route::Resource(target)) if target.subresource.as_deref() == Some("token") => false,
         // The backup store hands out passwords.
-        Ok(Route::Review(..) | Route::Barque(Why | Plan | History | Undelete | BackupStore)) => false,
+        Ok(Route::Review(..) | Route::Barque(Why | Plan | History | Undelete | BackupStore | Heartbeat | Usage)) => {
+            false
+        }
         _ => !method.is_safe(),
     }
 }

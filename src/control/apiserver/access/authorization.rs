@@ -112,10 +112,10 @@ impl Authorizer {
             }
         }
         let decision = self.roles().authorize(&rbac_user(caller), &wanted.for_roles());
-        reasons.push(decision.reason());
         if decision.is_allowed() {
             return Decision::Allow(decision.reason());
         }
+        reasons.push(decision.reason());
         reasons.retain(|reason| !reason.is_empty());
         Decision::Deny(reasons.join("\n"))
     }
