@@ -4,6 +4,10 @@ use serde_json::{Number, Value};
 
 use crate::refusal::Refusal;
 
+/// The claims whose names kube-apiserver's decoder matches in any letter case.
+const STANDARD: [&str; 10] =
+    ["iss", "sub", "aud", "exp", "iat", "nbf", "nonce", "at_hash", "_claim_names", "_claim_sources"];
+
 /// The payload of a token: a JSON object.
 #[derive(Clone)]
 pub(crate) struct Claims(Value);
@@ -49,6 +53,16 @@ impl Claims {
         };
         let seconds = seconds.filter(|seconds| seconds.abs() < 9e18);
         seconds.map(|seconds| Some(seconds as i64)).ok_or_else(|| invalid(name, "a time in seconds since 1970"))
+    }
+
+    /// Refuses a name such as `NBF`, which restricts the token in kube-apiserver and would be ignored here.
+    pub fn check_standard_names(&self) -> Result<(), Refusal> {
+        let is_ambiguous = |name: &&String| {
+            let folded = name.to_uppercase();
+            STANDARD.iter().any(|standard| standard != name && standard.eq_ignore_ascii_case(&folded))
+        };
+        let ambiguous = self.0.as_object().and_then(|claims| claims.keys().find(is_ambiguous));
+        ambiguous.map_or(Ok(()), |name| Err(invalid(name, "named in lowercase ASCII, because it is a standard claim")))
     }
 
     /// Checks the types of the standard claims that need not be used otherwise.

@@ -35,17 +35,11 @@ const REFUSED_ONLY_HERE: &[(&str, &[&str])] = &[
     ("matches no key", &["PSS with the longest salt"]),
     ("no usable key", &["kid 'encryption'"]),
     ("not base64url", &["trailing bits in the signature"]),
-    ("audience is []", &["uppercase AUD"]),
+    ("named in lowercase", &["uppercase AUD"]),
 ];
 
-/// The tokens that only kube-apiserver refuses.
-const ACCEPTED_ONLY_HERE: &[&str] = &[
-    // Valid CEL that fails in kube-apiserver 1.34.
-    "claims.roles.split(',')",
-    "string('sub' in claims)",
-    // Claim names are case-sensitive, but Go's decoder ignores case.
-    "uppercase NBF",
-];
+/// Valid mappings with which kube-apiserver 1.34 refuses every token. The first is the example in Kubernetes' manual.
+const FAILING_UPSTREAM: &[&str] = &["claims.roles.split(',')", "string('sub' in claims)"];
 
 struct Recording {
     configuration: Configuration,
@@ -102,7 +96,7 @@ fn verdicts_and_identities_match_kube_apiserver() {
         let got = recording.verify(case).map(user_info).map_err(|refusal| refusal.to_string());
         let matches = match REFUSED_ONLY_HERE.iter().find(|(_, names)| names.contains(&name)) {
             Some((reason, _)) => !expected.is_null() && got.as_ref().is_err_and(|message| message.contains(reason)),
-            None if ACCEPTED_ONLY_HERE.contains(&name) => expected.is_null() && got.is_ok(),
+            None if FAILING_UPSTREAM.contains(&name) => expected.is_null() && got.is_ok(),
             None => got.as_ref().unwrap_or(&Value::Null) == expected,
         };
         if !matches {
@@ -110,7 +104,7 @@ fn verdicts_and_identities_match_kube_apiserver() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    for name in REFUSED_ONLY_HERE.iter().flat_map(|(_, names)| *names).chain(ACCEPTED_ONLY_HERE) {
+    for name in REFUSED_ONLY_HERE.iter().flat_map(|(_, names)| *names).chain(FAILING_UPSTREAM) {
         recording.case(name);
     }
 }

@@ -79,6 +79,7 @@ impl Issuer {
         }
         keys.verify(token)?;
         let claims = &token.claims;
+        claims.check_standard_names()?;
         claims.check_standard_types()?;
         let audiences = claims.strings("aud")?;
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {

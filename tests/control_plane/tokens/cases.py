@@ -99,6 +99,8 @@ def encodings() -> Cases:
     yield "repeated aud", token(payload()[:-1] + ',"aud":"other"}')
     yield "uppercase AUD", token(payload(aud=ABSENT, AUD="app"))
     yield "uppercase NBF", token(payload(NBF=9000000000))
+    for name in ("Exp", "Aud", "ISS", "i\u017fs", "Sub", "Nonce", "AT_HASH", "_Claim_names"):
+        yield f"additional {name!a}", token(payload(**{name: 1}))
 
 
 def standard_claims() -> Cases:

@@ -43,6 +43,7 @@ def user_rules(*rules: Json) -> Json:
 # The issuer `probe` maps a token whose claim `probe` is N to the groups that the Nth expression returns.
 PROBES = [
     "claims.roles.split(',')",
+    "claims.roles.split(',').map(role, role)",
     "dyn(claims.teams).map(team, 'team:' + team)",
     "dyn(claims.teams).filter(team, team != 'a')",
     "claims.teams + ['all']",
