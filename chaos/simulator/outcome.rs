@@ -76,6 +76,7 @@ crate::plan::named! {
         Adoption = "adoption",
         Collection = "collection",
         ForegroundDeletion = "foreground-deletion",
+        Revocation = "revocation",
     }
 }
 

@@ -87,6 +87,7 @@ fn phases(world: &mut World, plan: &Plan, detail: Detail) -> Checked {
     }
     if has_control_plane {
         world.check_workloads()?;
+        world.check_revocations()?;
     }
     world.run_until(60_000, |world| Ok(world.network.lock().dead_connections().next().is_none()))?;
     check_safety(world, &clients)?;

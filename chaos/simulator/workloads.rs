@@ -3,13 +3,15 @@
 use crate::control::{Callers, Phase, administrator};
 use crate::invariants::cluster::model::Objects;
 use crate::invariants::cluster::settled;
-use crate::outcome::{Checked, ensure};
+use crate::outcome::{Checked, Path, ensure};
 use crate::trace;
 use crate::world::World;
 
 const PREPARATION_DEADLINE: u64 = 20_000;
 /// Time for each stage of the convergence. A controller's longest back-off is 30 s.
 const CONVERGENCE_DEADLINE: u64 = 60_000;
+/// Time for the last revocation to reach the agent, which also tries masters that were removed.
+const DELIVERY_DEADLINE: u64 = 20_000;
 
 impl World {
     /// Starts the agents, and creates the first workloads.
@@ -29,6 +31,16 @@ impl World {
         trace::note(None, format_args!("ADDED a large node, and lifted the quota"));
         self.begin(Phase::Expansion);
         self.settle("workloads-do-not-converge", settled::workloads)
+    }
+
+    /// Checks that the agent of a healed cluster gets every acknowledged revocation.
+    pub fn check_revocations(&mut self) -> Checked {
+        let are_delivered = |world: &World| world.callers.iter().all(|callers| callers.revocations.are_delivered());
+        let is_done = self.run_until(DELIVERY_DEADLINE, |world| Ok(are_delivered(world)))?;
+        ensure!(is_done, "revocation-not-delivered", "the agent lacks a revocation after {DELIVERY_DEADLINE} ms");
+        let is_enforcing = self.callers.iter().any(|callers| callers.revocations.is_enforcing());
+        self.reached.extend(is_enforcing.then_some(Path::Revocation));
+        Ok(())
     }
 
     fn begin(&mut self, phase: Phase) {

@@ -352,7 +352,7 @@ impl World {
     fn round(&mut self) -> Checked {
         let leader = self.leader();
         self.operator.attempt(&self.machines[leader]);
-        self.callers.iter_mut().for_each(|callers| callers.act(&self.machines, &self.faults));
+        self.callers.iter_mut().try_for_each(|callers| callers.act(&self.machines, &self.faults))?;
         self.copy_disks();
         self.watch_rollback();
         self.watch_damage();

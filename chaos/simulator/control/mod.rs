@@ -7,14 +7,17 @@ pub mod api;
 mod connection;
 pub mod manifests;
 pub mod process;
+mod revocations;
 pub mod users;
 
 use administrator::Goals;
 use agent::Agent;
 use connection::Connection;
+use revocations::Revocations;
 
 use crate::faults::Faults;
 use crate::machine::Machine;
+use crate::outcome::Checked;
 use crate::plan::{Action, Settings};
 use crate::shared::{now, random_stream};
 
@@ -36,6 +39,7 @@ pub enum Phase {
 /// The callers that do not run on a master.
 pub struct Callers {
     pub phase: Phase,
+    pub revocations: Revocations,
     agents: Vec<Agent>,
     spare: Agent,
     administrator: Connection,
@@ -45,6 +49,7 @@ impl Callers {
     pub fn new(settings: &Settings) -> Self {
         Self {
             phase: Phase::Preparation,
+            revocations: Revocations::new(settings),
             agents: (1..=settings.nodes).map(|number| Agent::new(number, settings.node_cpu, settings)).collect(),
             spare: Agent::new(settings.nodes + 1, SPARE_CPU, settings),
             administrator: Connection::new(ADMINISTRATOR_PATIENCE, random_stream(settings.schedule, "administrator")),
@@ -52,7 +57,7 @@ impl Callers {
     }
 
     /// Makes the calls that are due.
-    pub fn act(&mut self, machines: &[Machine], faults: &Faults) {
+    pub fn act(&mut self, machines: &[Machine], faults: &Faults) -> Checked {
         for (number, agent) in (1..).zip(&mut self.agents) {
             if !faults.nodes(Action::KillNode).any(|node| node == number) {
                 agent.act(machines);
@@ -69,5 +74,9 @@ impl Callers {
             };
             self.administrator.call(machines, |registry| administrator::pursue(registry, goals));
         }
+        if self.phase == Phase::Steps {
+            self.revocations.revoke(machines);
+        }
+        self.revocations.follow(machines)
     }
 }

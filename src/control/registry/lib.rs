@@ -110,6 +110,8 @@ pub struct Registry {
     pub extensions: Arc<dyn ExtensionServers>,
     /// Limits and ranges.
     pub options: Options,
+    /// The list of revocations for agents.
+    pub revoked_members: access::RevokedMembers,
     /// The writers that wait for contended objects.
     queues: attempts::Queues,
     /// Limits log lines about webhooks that failed.
@@ -129,6 +131,7 @@ impl Registry {
             extensions,
             options,
             failed_webhooks,
+            revoked_members: access::RevokedMembers::default(),
             queues: attempts::Queues::default(),
             original: None,
         }

@@ -1,14 +1,13 @@
-//! Ends the open streams of revoked credentials, and keeps the list of revocations for agents.
+//! Ends the open streams of revoked credentials.
 //!
 //! Streams end one by one, because a proxy may use one connection for many users. Each waits on one of a fixed number of
 //! channels, chosen by its user, so that a revocation wakes few streams of others.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use access_model::dashboard::Dashboard;
-use access_model::{Authentication, MemberRevocations, Record, Revocation, Session, digest};
+use access_model::{Authentication, Record, Revocation, Session, digest};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -16,8 +15,8 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
 use objects::records::{authorities, removed_masters};
 use objects::{Resource, Status};
-use registry::access::{Proof, member_revocations, records};
-use state::{Revision, State};
+use registry::access::{Proof, records};
+use state::Revision;
 use store::Store;
 use tokio::sync::watch;
 
@@ -29,13 +28,11 @@ const CHANNELS: usize = 256;
 pub struct Revocations {
     store: Store,
     channels: Vec<watch::Sender<()>>,
-    /// The list for agents, and the revision up to which it is known to hold.
-    members: Mutex<Option<(Revision, Arc<MemberRevocations>)>>,
 }
 
 impl Revocations {
     pub fn new(store: Store) -> Self {
-        Self { store, channels: (0..CHANNELS).map(|_| watch::Sender::new(())).collect(), members: Mutex::default() }
+        Self { store, channels: (0..CHANNELS).map(|_| watch::Sender::new(())).collect() }
     }
 
     fn channel(&self, user_digest: &str) -> &watch::Sender<()> {
@@ -97,22 +94,6 @@ impl Revocations {
             return body;
         }
         Guarded(Some((body, self.revoked(proof)))).boxed_unsync()
-    }
-
-    /// The list for agents, as of `state` or later.
-    pub fn members(&self, state: &State) -> Arc<MemberRevocations> {
-        let mut cached = self.members.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_unchanged = |since: Revision| {
-            since >= state.revision()
-                || [Revocation::RESOURCE.into(), removed_masters::resource()].iter().all(|resource| {
-                    state.events_after(resource, since).is_some_and(|mut events| events.next().is_none())
-                })
-        };
-        let current = match cached.take().filter(|(since, _)| is_unchanged(*since)) {
-            Some((since, list)) => (since.max(state.revision()), list),
-            None => (state.revision(), Arc::new(member_revocations(state))),
-        };
-        Arc::clone(&cached.insert(current).1)
     }
 }
 

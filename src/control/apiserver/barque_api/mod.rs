@@ -294,11 +294,10 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
     if let Some(newer) = authorities.and_then(|known| context.api.cluster.authorities(&known)) {
         answer["authorities"] = newer;
     }
-    // From a linearizable read, so that a master that lags takes no revocation back.
-    if revocations.is_some_and(|known| known != context.api.revocations.members(&state).version)
-        && let Ok(newest) = context.api.store.fresh(deadline).await
+    if let Some(known) = revocations
+        && let Some(list) = context.api.registry.revoked_members.update(&context.api.store, &known, deadline).await
     {
-        answer[access_model::MemberRevocations::HEARTBEAT_FIELD] = json!(context.api.revocations.members(&newest));
+        answer[access_model::MemberRevocations::HEARTBEAT_FIELD] = json!(list);
     }
     Ok(reply::value(200, &answer))
 }

@@ -1,10 +1,12 @@
 //! Credentials and their revocations in the state.
 
 pub mod inventory;
+mod members;
 pub mod records;
 mod validity;
 
 #[cfg(test)]
 mod tests;
 
-pub use validity::{Proof, SESSION_ENDED, authentication, dashboard, member_revocations, revocation_of};
+pub use members::RevokedMembers;
+pub use validity::{Proof, SESSION_ENDED, authentication, dashboard, revocation_of};

@@ -11,6 +11,7 @@ use objects::records::authorities::{self, Authorities};
 use serde_json::json;
 use state::{Change, Command, Origin, RequestId, State, Transaction};
 
+use super::members::member_revocations;
 use super::{Proof, records};
 
 fn apply(state: &mut State, change: Change) {
@@ -74,4 +75,17 @@ fn order_of_the_log_decides_for_recorded_credentials_and_the_time_of_issue_for_o
     let replaced = Authorities { fingerprint: "f".into(), replacing: false, signing_key: "k".into() };
     apply(state, Change::Put { key: authorities::record_key(), object: replaced.record("u", now).unwrap().into() });
     assert!(later.check(state).unwrap_err().contains("keys were replaced"));
+}
+
+#[test]
+fn agents_refuse_a_recorded_certificate_from_a_clock_that_was_ahead() {
+    let (state, now, user) = (&mut State::default(), base::clock::now(), "system:node:a");
+    let issued = now + Duration::from_hours(1);
+    let [earlier, later] =
+        ["1", "2"].map(|serial| Certificate { serial: serial.into(), user: user.into(), issued, ..Default::default() });
+    put(state, &KnownCertificate { certificate: earlier.clone(), first_used_from: None });
+    put(state, &Revocation { user: user.into(), at: now, ..Revocation::default() });
+    put(state, &KnownCertificate { certificate: later.clone(), first_used_from: None });
+    let list = member_revocations(state);
+    assert!(list.covers(&earlier) && !list.covers(&later));
 }

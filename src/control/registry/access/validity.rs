@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use access_model::dashboard::Dashboard;
-use access_model::{
-    Authentication, Certificate, IdToken, KnownCertificate, MemberRevocations, Parent, Revocation, Session, Source,
-};
+use access_model::{Authentication, Certificate, IdToken, KnownCertificate, Parent, Revocation, Session, Source};
 use identity::names;
 use jiff::Timestamp;
 use objects::Key;
@@ -143,20 +141,4 @@ fn covering(
 /// The last revocation of all credentials of a user.
 pub fn revocation_of(state: &State, user: &str) -> Option<Arc<Revocation>> {
     records::get(state, &Revocation::name_of(user, None))
-}
-
-/// The list for agents.
-pub fn member_revocations(state: &State) -> MemberRevocations {
-    let removed = state.list(&removed_masters::resource()).filter_map(|record| removed_masters::id_of(&record.key));
-    let mut nodes = Vec::new();
-    for revocation in records::list::<Revocation>(state, Revocation::NODE_PREFIX) {
-        // Agents know only times, which miss a certificate from a clock that was ahead.
-        for known in records::of_user::<KnownCertificate>(state, &revocation.user) {
-            if !revocation.covers(known.certificate.issued) && check_certificate(state, &known.certificate).is_err() {
-                nodes.push(Revocation { serial: Some(known.certificate.serial.clone()), ..Revocation::default() });
-            }
-        }
-        nodes.push(Arc::unwrap_or_clone(revocation));
-    }
-    MemberRevocations::new(removed.map(names::master_user).collect(), nodes)
 }
