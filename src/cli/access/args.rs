@@ -143,7 +143,7 @@ pub struct ChangeArgs {
     /// Only check the settings and the provider
     #[arg(long)]
     pub dry_run: bool,
-    /// Also if that may lock you out
+    /// Also if that may lock you out, or drops a replaced issuer's rules
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

@@ -9,14 +9,12 @@ use client::{Client, PatchKind};
 use explain::text::printable;
 use serde_json::{Value, json};
 
-use super::args::{AuthCommand, ChangeArgs, LoginSettings, OidcArgs};
+use super::args::{AuthCommand, ChangeArgs, LoginSettings};
+use super::issuer::{has_audience, with_issuer};
 use super::request;
 use crate::Error;
 use crate::flags::AdministratorOptions;
 use crate::kubeconfig::merge::to_yaml;
-
-/// Keeps the provider's users and groups apart from those of certificates.
-const PREFIX: &str = "oidc:";
 
 /// Runs a subcommand.
 pub async fn run(command: AuthCommand) -> Result<(), Error> {
@@ -25,7 +23,7 @@ pub async fn run(command: AuthCommand) -> Result<(), Error> {
             let ca = args.ca_file.as_deref().map(request::read_text).transpose()?;
             let client = request::connect(&args.change.options)?;
             let former: AuthenticationStatus = request::get(&client, AUTHENTICATION).await?;
-            let configuration = with_issuer(former.settings.as_ref(), &args, ca);
+            let configuration = with_issuer(former.settings.as_ref(), &args, ca)?;
             let settings = with_login(configuration, former.settings, Some(args.client_id), &args.login)?;
             enable(&client, settings, &args.login, &args.change).await
         }
@@ -38,46 +36,6 @@ pub async fn run(command: AuthCommand) -> Result<(), Error> {
         AuthCommand::Show(options) => show(&options).await,
         AuthCommand::Check(options) => super::check::run(&options).await,
     }
-}
-
-/// The configuration with this issuer in the place of the one for logins. Others, such as those of CI systems, stay.
-fn with_issuer(former: Option<&Authentication>, args: &OidcArgs, ca: Option<String>) -> Value {
-    // What no flag names stays as it is.
-    let mut entry = former.and_then(|former| former.issuer(&args.issuer)).cloned().unwrap_or_default();
-    entry["issuer"]["url"] = json!(args.issuer);
-    if !has_audience(&entry, &args.client_id) {
-        let login = former.and_then(|former| former.login.as_ref()).filter(|login| login.issuer == args.issuer);
-        let replaced = login.map(|login| login.client_id.as_str());
-        let kept = entry["issuer"]["audiences"].as_array().into_iter().flatten().filter(|it| it.as_str() != replaced);
-        entry["issuer"]["audiences"] = kept.cloned().chain([json!(args.client_id)]).collect();
-        if entry["issuer"]["audiences"][1].is_string() {
-            entry["issuer"]["audienceMatchPolicy"] = json!("MatchAny");
-        }
-    }
-    let username = args.username_claim.as_deref().or(entry["claimMappings"].is_null().then_some("sub"));
-    for (name, claim) in [("username", username), ("groups", args.groups_claim.as_deref())] {
-        if let Some(claim) = claim {
-            let mapping = &mut entry["claimMappings"][name];
-            *mapping = json!({"claim": claim, "prefix": mapping["prefix"].as_str().unwrap_or(PREFIX)});
-        }
-    }
-    if let Some(ca) = ca {
-        entry["issuer"]["certificateAuthority"] = json!(ca);
-    }
-    for (claim, value) in &args.required_claim {
-        let others =
-            entry["claimValidationRules"].as_array().into_iter().flatten().filter(|rule| rule["claim"] != *claim);
-        entry["claimValidationRules"] =
-            others.cloned().chain([json!({"claim": claim, "requiredValue": value})]).collect();
-    }
-    let replaced = [Some(args.issuer.as_str()), former.and_then(|former| Some(former.login.as_ref()?.issuer.as_str()))];
-    let others = former.into_iter().flat_map(Authentication::issuers).filter(|(url, _)| !replaced.contains(&Some(url)));
-    let jwt: Vec<Value> = [entry].into_iter().chain(others.map(|(_, other)| other.clone())).collect();
-    json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration", "jwt": jwt})
-}
-
-fn has_audience(entry: &Value, client_id: &str) -> bool {
-    entry["issuer"]["audiences"].as_array().is_some_and(|all| all.contains(&json!(client_id)))
 }
 
 fn read_configuration(path: &Path) -> Result<Value, Error> {
@@ -217,26 +175,4 @@ async fn show(options: &AdministratorOptions) -> Result<(), Error> {
         );
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{Args, Command, FromArgMatches};
-
-    use super::*;
-
-    #[test]
-    fn new_client_replaces_only_the_audience_of_logins_at_the_same_issuer() {
-        let entry = |url: &str| json!({"issuer": {"url": url, "audiences": ["barque"]}});
-        let former = json!({"configuration": {"jwt": [entry("https://a"), entry("https://b")]},
-            "login": {"issuer": "https://a", "clientId": "barque", "scopes": [], "sessionSeconds": 60}});
-        let former: Authentication = serde_json::from_value(former).unwrap();
-        for (url, audiences) in [("https://a", json!(["web"])), ("https://b", json!(["barque", "web"]))] {
-            let line = ["oidc", "--issuer", url, "--client-id", "web"];
-            let matches = OidcArgs::augment_args(Command::new("oidc")).try_get_matches_from(line).unwrap();
-            let configuration = with_issuer(Some(&former), &OidcArgs::from_arg_matches(&matches).unwrap(), None);
-            let changed = Authentication { configuration, login: None };
-            assert_eq!(changed.issuer(url).unwrap()["issuer"]["audiences"], audiences, "{url}");
-        }
-    }
 }

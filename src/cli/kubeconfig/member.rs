@@ -70,10 +70,12 @@ pub async fn install() -> Result<Installed, Error> {
         if let Some(refusal) =
             views.iter().find_map(|(.., view)| view.as_ref().err().filter(|it| it.contains("was revoked")))
         {
-            return Err(Error::Access(format!(
-                "the new kubeconfig would be refused ({refusal}). If this machine's clock is before that time, wait, or \
-                 use `barque kubeconfig --admin-name NAME --servers HOST:PORT`"
-            )));
+            let mut message = format!("the new kubeconfig would be refused ({refusal})");
+            if identity.node_file.is_none() {
+                message += ". If this machine's clock is before that time, wait, or use `barque kubeconfig \
+                            --admin-name NAME --servers HOST:PORT`";
+            }
+            return Err(Error::Access(message));
         }
         addresses.extend(api_address::in_views(&views));
     }

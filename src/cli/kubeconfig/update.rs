@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::kubeconfig::Server;
-use client::{Address, Call, Endpoints, Kubeconfig};
+use client::{Address, Call, Endpoints, Kubeconfig, TokenSource};
 use identity::files;
 use objects::CompactSort;
 use serde_json::Value;
@@ -54,7 +54,11 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
         println!("{} is unchanged: all of its servers are current masters or proxies to them.", path.display());
         return Ok(());
     }
-    rewrite(path, &changes)?;
+    let login_servers = match &file.token {
+        Some(TokenSource::Plugin(plugin)) => plugin.value_of("--exec-credential").and(plugin.value_of("login")),
+        _ => None,
+    };
+    rewrite(path, &changes, login_servers)?;
     for (Server { cluster, address: from, .. }, to) in changes {
         let reason =
             if gone.contains(from) { "is unreachable and no longer a master" } else { "is listed more than once" };
@@ -90,7 +94,7 @@ fn plan<'a>(
     changes
 }
 
-fn rewrite(path: &Path, changes: &[(&Server, &Address)]) -> Result<(), Error> {
+fn rewrite(path: &Path, changes: &[(&Server, &Address)], login_servers: Option<&str>) -> Result<(), Error> {
     // A symbolic link stays one.
     let path = path.canonicalize().map_err(Error::file("find", path))?;
     let mut text = std::fs::read_to_string(&path).map_err(Error::file("read", &path))?;
@@ -99,6 +103,14 @@ fn rewrite(path: &Path, changes: &[(&Server, &Address)]) -> Result<(), Error> {
             Error::Usage(format!(
                 "{} is unchanged: failed to replace {address} in cluster entry {cluster} only; run `kubectl config \
                  set-cluster {cluster} --server={to}`",
+                path.display()
+            ))
+        })?;
+    }
+    if let Some(servers) = login_servers {
+        text = add_login_servers(&text, servers, changes.iter().map(|(_, to)| *to)).ok_or_else(|| {
+            Error::Usage(format!(
+                "{} is unchanged: failed to update the servers of its login; run `barque login` again",
                 path.display()
             ))
         })?;
@@ -133,9 +145,36 @@ fn replace(text: &str, entry: &str, from: &Address, to: &Address) -> Option<Stri
     None
 }
 
+/// The text in which the credential plugin of `barque login` asks the `added` servers before its present ones.
+fn add_login_servers<'a>(text: &str, servers: &str, added: impl Iterator<Item = &'a Address>) -> Option<String> {
+    let mut all = servers.to_owned();
+    for server in added.map(Address::to_string) {
+        if all.split(',').all(|known| known != server) {
+            all = format!("{server},{all}");
+        }
+    }
+    let has_all = |user: &Value| user["user"]["exec"]["args"][1] == all;
+    let mut candidates =
+        text.match_indices(servers).map(|(at, _)| [&text[..at], &all, &text[at + servers.len()..]].concat());
+    candidates.find(|changed| {
+        serde_saphyr::from_str::<Value>(changed)
+            .is_ok_and(|file| file["users"].as_array().into_iter().flatten().any(has_all))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn update_tells_the_login_plugin_of_new_masters() {
+        let yaml = |servers: &str| {
+            format!("# https://a:1\nusers:\n- user:\n    exec:\n      args:\n      - login\n      - {servers}\n")
+        };
+        let added: [Address; 3] = ["b:1", "a:1", "b:1"].map(|address| address.parse().unwrap());
+        let updated = add_login_servers(&yaml("https://a:1"), "https://a:1", added.iter());
+        assert_eq!(updated, Some(yaml("https://b:1,https://a:1")));
+    }
 
     #[test]
     fn update_changes_only_the_server_url_of_the_named_cluster_entry() {

@@ -115,6 +115,24 @@ fn colleague_logs_in_with_one_command_and_again_when_the_session_ends() {
     // A write that ends its own session is still answered.
     admin.does("kubectl create clusterrolebinding bob --clusterrole cluster-admin --user oidc:bob", "created");
     cluster.settle().unwrap();
+    bob.write(
+        "map.json",
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "planned"}}).to_string(),
+    );
+    admin.does("kubectl delete configmap notes", "deleted");
+    for (line, words) in [
+        ("status", "master-3"),
+        ("access", "oidc:bob"),
+        ("auth show", "barque login"),
+        ("plan -f map.json", "planned"),
+        ("undelete configmap/notes", "notes"),
+        ("token create --role node", ""),
+        ("kubeconfig --user carol --role view", "client-certificate-data"),
+        ("revoke user/carol", "Revoked"),
+    ] {
+        bob.does(&format!("barque {line}"), words);
+    }
+    bob.is_refused("barque auth disable", "may lock you out");
     let (with_session, leader) =
         (Person::with_user(&cluster, &json!({"token": token(&bob)})), cluster.leader().unwrap());
     with_session.write("begin", r#"{"finish": false}"#);

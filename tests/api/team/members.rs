@@ -1,6 +1,8 @@
 //! Revocation of nodes and masters, at the API and at the ports of agents.
 
+use std::net::SocketAddr;
 use std::process::Command;
+use std::sync::Arc;
 
 use client::{Call, Endpoints, Kubeconfig};
 use harness::Cluster;
@@ -78,4 +80,33 @@ fn revoked_node_and_removed_master_are_refused_also_by_an_agent_that_restarts_al
     let _agent = Process::start(&mut restart, &dir.join("node-1/log")).unwrap();
     assert!(until("the agent", || answers(&staying)));
     assert!([removed, stolen, renewed].iter().all(|revoked| !answers(revoked).unwrap()));
+}
+
+#[test]
+fn node_that_is_revoked_during_its_heartbeat_gets_no_response() {
+    let cluster = cluster(1, 1);
+    let (authority, _) = master::administrator(&cluster.dir().join("master-1")).unwrap();
+    let own = ReloadableCert::new(Credential::load(&cluster.dir().join("node-1/client.json")).unwrap().unwrap());
+    let mut tls = Arc::unwrap_or_clone(tls::api_client(&authority.serving().unwrap(), Some(own.unwrap())).unwrap());
+    tls.alpn_protocols.clear();
+    let address: SocketAddr = url(&cluster, "master-1").trim_start_matches("https://").parse().unwrap();
+    let body = json!({"node": "node-1", "uid": ""}).to_string();
+    let head = format!(
+        "POST /barque/v1/heartbeat HTTP/1.1\r\nHost: m\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+        let mut stream = handshake::connect(tls.into(), address.ip().into(), stream, PATIENCE).await.unwrap();
+        let mut exchange = async |text: &str| {
+            let mut start = [0; "HTTP/1.1 100 Continue\r\n\r\n".len()];
+            stream.write_all(text.as_bytes()).await.unwrap();
+            stream.read_exact(&mut start).await.unwrap();
+            String::from_utf8_lossy(&start).trim().to_owned()
+        };
+        // The master asks for the body once it has authenticated the request.
+        assert_eq!(exchange(&head).await, "HTTP/1.1 100 Continue");
+        Person::administrator(&cluster).does("barque revoke node/node-1 --force", "Revoked");
+        assert_eq!(exchange(&body).await, "HTTP/1.1 401 Unauthorized");
+    });
 }

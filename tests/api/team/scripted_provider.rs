@@ -17,6 +17,8 @@ use serde_json::{Value, json};
 
 use super::person::{Person, assert_nowhere, cluster, send, stranger};
 
+const DISCOVERY: &str = "/.well-known/openid-configuration";
+
 /// The body for each path, and the number of its requests. An empty body is never sent.
 type Script = Arc<Mutex<HashMap<String, (String, usize)>>>;
 
@@ -25,6 +27,8 @@ struct Provider {
     ca: String,
     key: EcdsaKeyPair,
     script: Script,
+    /// Responses wait while a test holds this lock.
+    gate: Arc<tokio::sync::Mutex<()>>,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -35,12 +39,16 @@ impl Provider {
         let config = tls::api_server(&authority.clients()?, ReloadableCert::new(authority.api_serving(1, &[])?)?)?;
         let (listener, served) = (runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))?, Arc::clone(&script));
         let url = format!("https://{}", listener.local_addr()?);
+        let gate = Arc::new(tokio::sync::Mutex::new(()));
+        let shared_gate = Arc::clone(&gate);
         let service = hyper::service::service_fn(move |request: http::Request<_>| {
             let mut script = served.lock().expect("a lock");
             let (body, count) = script.entry(request.uri().path().to_owned()).or_default();
             *count += 1;
             let response = http::Response::new(body.clone());
-            async {
+            let gate = Arc::clone(&shared_gate);
+            async move {
+                drop(gate.lock().await);
                 if response.body().is_empty() { std::future::pending().await } else { Ok::<_, Infallible>(response) }
             }
         });
@@ -53,11 +61,18 @@ impl Provider {
         });
         let key = EcdsaKeyPair::generate_pkcs8(&ES256, &SystemRandom::new()).expect("a key");
         let key = EcdsaKeyPair::from_pkcs8(&ES256, key.as_ref(), &SystemRandom::new()).expect("a key");
-        Ok(Self { url, ca: authority.serving()?.into(), key, script, runtime })
+        Ok(Self { url, ca: authority.serving()?.into(), key, script, gate, runtime })
     }
 
     fn answers(&self, path: &str, body: impl ToString) {
         self.script.lock().expect("a lock").insert(path.to_owned(), (body.to_string(), 0));
+    }
+
+    fn serves_discovery(&self) {
+        let url = &self.url;
+        let discovery = json!({"issuer": url, "jwks_uri": format!("{url}/keys"),
+            "authorization_endpoint": format!("{url}/auth"), "token_endpoint": format!("{url}/token")});
+        self.answers(DISCOVERY, discovery);
     }
 
     fn keys(&self) -> Value {
@@ -80,9 +95,7 @@ impl Provider {
 fn faults_of_a_provider_and_abuse_of_the_login_are_refused_with_their_cause() {
     let (cluster, provider) = (cluster(1, 0), Provider::start().unwrap());
     let (admin, stranger, url) = (Person::administrator(&cluster), stranger(&cluster), &provider.url);
-    let discovery = json!({"issuer": url, "jwks_uri": format!("{url}/keys"),
-        "authorization_endpoint": format!("{url}/auth"), "token_endpoint": format!("{url}/token")});
-    provider.answers("/.well-known/openid-configuration", discovery);
+    provider.serves_discovery();
     let issuer = json!({"url": url, "audiences": ["web", "ci"], "audienceMatchPolicy": "MatchAny", "certificateAuthority": provider.ca});
     let mappings = json!({"username": {"claim": "sub", "prefix": ""}, "groups": {"claim": "groups", "prefix": ""}});
     let file = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AuthenticationConfiguration",
@@ -147,6 +160,15 @@ fn faults_of_a_provider_and_abuse_of_the_login_are_refused_with_their_cause() {
         assert!(status == expected && body.contains(words), "{words}: {body}");
     }
 
+    // Beyond the limit, a login ends the user's oldest session.
+    provider.answers("/token", with(json!({"nonce": nonce})));
+    for code in (0..32).map(|number| number.to_string()) {
+        let grant = Grant::Code { code, verifier: verifier.clone(), redirect_uri: own.into() };
+        assert_eq!(send(&stranger, Call::new(Method::POST, LOGIN).json(&json!(grant))).0, 200);
+    }
+    let listed: Value = serde_json::from_str(&admin.tries("barque access -o json").unwrap()).unwrap();
+    assert_eq!(listed["credentials"].as_array().unwrap().iter().filter(|one| one["user"] == "carol").count(), 32);
+
     // A flood while the provider hangs.
     provider.answers("/token", "");
     let requests = || provider.script.lock().unwrap()["/token"].1;
@@ -157,6 +179,7 @@ fn faults_of_a_provider_and_abuse_of_the_login_are_refused_with_their_cause() {
         flood.join().unwrap()
     });
     assert!(requests() <= 64 && statuses.iter().all(|status| [424, 429].contains(status)), "{statuses:?}");
+    assert!(burst(vec![Call::new(Method::POST, LOGIN); 200]).contains(&429), "requests that do not wait count too");
     assert_nowhere(&cluster, code);
 
     admin.does(&format!("barque auth oidc --issuer {url} --client-id web --required-claim hd=example.com"), "accepts");
@@ -164,4 +187,22 @@ fn faults_of_a_provider_and_abuse_of_the_login_are_refused_with_their_cause() {
     admin.does(&format!("barque auth oidc --issuer {url} --client-id next --username-claim sub"), "accepts");
     admin.write("token", provider.token("1", &json!({"aud": "ci", "hd": "example.com"})));
     admin.does("barque auth check < token", "User    carol");
+}
+
+#[test]
+fn administrator_who_is_revoked_during_discovery_changes_nothing() {
+    let (cluster, provider) = (cluster(1, 0), Provider::start().unwrap());
+    provider.serves_discovery();
+    provider.answers("/keys", provider.keys());
+    let admin = Person::administrator(&cluster);
+    let eve = Person::with(&admin.tries("barque kubeconfig --user eve --role cluster-admin").unwrap());
+    eve.write("ca.pem", &provider.ca);
+    let line = format!("barque auth oidc --issuer {} --client-id web --ca-file ca.pem", provider.url);
+    std::thread::scope(|scope| {
+        let _closed = provider.gate.blocking_lock();
+        scope.spawn(|| eve.is_refused(&line, "was revoked"));
+        testkit::until("the discovery", || provider.script.lock().unwrap()[DISCOVERY].1 > 0);
+        admin.does("barque revoke user/eve", "Revoked");
+    });
+    admin.does("barque auth show", "OIDC is off");
 }

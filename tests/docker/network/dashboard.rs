@@ -63,6 +63,10 @@ fn dashboard_at_a_url_has_each_users_rights_and_survives_any_master() {
     assert!(barque(&edge, &enable).unwrap_err().to_string().contains("run `barque ingress enable`"));
     assert!(barque(&edge, "dashboard link").unwrap_err().to_string().contains("has no URL"));
     edge.enable();
+    edge.machines
+        .kubectl(&["-n", "kube-system", "set", "env", "daemonset/barque-ingress", "TRAEFIK_ACCESSLOG=true"])
+        .unwrap();
+    edge.enable();
     barque(&edge, &enable).unwrap();
     let outside = || {
         let (folder, address) = (tempfile::tempdir().unwrap(), Machines::address(OUTSIDE));
@@ -76,6 +80,7 @@ fn dashboard_at_a_url_has_each_users_rights_and_survives_any_master() {
         single_sign_on_gives_the_users_own_rights(&edge, &browser, folder.path());
         session_survives_each_master(&mut edge, &browser);
         sessions_end_by_revocation_logout_and_disabling(&edge, &browser);
+        logout_works_during_a_flood_and_no_secret_is_logged(&edge, &browser);
         Ok(())
     };
     place::inside(&Machines::place(OUTSIDE), outside).unwrap();
@@ -202,4 +207,27 @@ fn sessions_end_by_revocation_logout_and_disabling(edge: &Edge, browser: &Browse
     expect("/", &[], "404", "");
     barque(edge, &format!("dashboard enable --host {HOST}")).expect("it is on");
     expect("/", &["-b", &of_admin], "200", "the dashboard was disabled");
+}
+
+fn logout_works_during_a_flood_and_no_secret_is_logged(edge: &Edge, browser: &Browser) {
+    let [link, unused] = [(); 2].map(|()| barque(edge, "dashboard link").expect("a link").trim().to_owned());
+    browser.open("about:blank");
+    browser.open(&link);
+    browser.wait_for("Log out");
+    let (cookie, origin) = (cookie(browser), format!("Origin: {URL}"));
+    let secrets = [&link, &unused, &cookie].map(|text| text.split_once('=').expect("a secret").1);
+    expect("/login", &["-b", &cookie, "-d", secrets[1], "-H", &origin], "409", "already logged in");
+    // One process, so that the logout follows the flood at once.
+    let flood =
+        curl(&format!("{URL}/login?[1-400]"), &["-b", &cookie, "-d", "x", "-H", &origin, &format!("{URL}/logout")]);
+    assert!(flood.starts_with("200") && flood.contains("\n429"), "{flood}");
+    expect("/page", &["-b", &cookie], "401", "log in first");
+
+    let logs = ["logs", "-n", "kube-system", "-l", "app.kubernetes.io/name=barque-ingress", "--tail=-1"];
+    let logs = until("Traefik's logs", || edge.machines.kubectl(&logs));
+    assert!(logs.contains("rival") && logs.contains("\"GET / HTTP") && !logs.contains("code="), "{logs}");
+    for secret in secrets {
+        let found = Command::new("grep").args(["-rlsF", "--", secret]).arg(edge.machines.dir()).output().expect("grep");
+        assert!(found.stdout.is_empty() && !logs.contains(secret), "{found:?}");
+    }
 }

@@ -271,6 +271,11 @@ impl Machines {
         Access::load(&self.admin.kubeconfig)?.client(|_| true)
     }
 
+    /// The directory with the data and logs of all machines.
+    pub fn dir(&self) -> &Path {
+        self.folder.path()
+    }
+
     /// The lines of all agents' logs that contain a text.
     pub fn agent_log_lines(&self, text: &str) -> Vec<String> {
         let log = |machine| std::fs::read_to_string(self.file(machine, Role::Node, "log")).unwrap_or_default();

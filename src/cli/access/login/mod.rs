@@ -4,6 +4,7 @@ mod browser;
 mod cache;
 mod device;
 pub mod entries;
+mod verdict;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -155,13 +156,15 @@ async fn log_in(client: &Client, cache: &Cache, by_device: bool) -> Result<Cache
     Ok(session)
 }
 
-/// Whether a session can be handed out. The first master to answer decides; without one, this computer's clock does.
+/// Whether a session can be handed out. If no master answers, this computer's clock decides.
 async fn is_usable(client: &Client, Cached { token, expires }: &Cached) -> Result<bool, Error> {
-    let (client, masters) = (as_session(client, token)?, client.endpoints().addresses());
-    let checks = masters.iter().map(|master| client.request_to(master, Call::get("/api").deadline(CHECK_DEADLINE)));
+    let (client, masters) = (&as_session(client, token)?, client.endpoints().addresses());
+    let checks = masters.iter().map(|master| async move {
+        Some(client.request_to(master, Call::get("/api").deadline(CHECK_DEADLINE)).await.ok()?.status.as_u16())
+    });
     let left = expires.duration_since(base::clock::now());
-    let lasts = futures::future::select_ok(checks).await.map_or(left.is_positive(), |(answer, _)| answer.status != 401);
-    Ok(lasts && left.unsigned_abs() >= REMAINDER_MIN)
+    Ok(verdict::is_accepted(checks.collect()).await.unwrap_or(left.is_positive())
+        && left.unsigned_abs() >= REMAINDER_MIN)
 }
 
 /// The session after the one that has `ended`: that of a login in another command, or else of one in this.

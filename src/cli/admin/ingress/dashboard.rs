@@ -25,8 +25,12 @@ fn manifests(host: &str, tls_secret: Option<&str>, api: &str) -> [Manifest; 3] {
     slice.object["metadata"]["labels"]["kubernetes.io/service-name"] = json!(DASHBOARD);
     let backend = json!({"service": {"name": DASHBOARD, "port": {"name": "https"}}});
     let mut ingress = json!({
-        // Traefik's highest priority. Otherwise another Ingress with a longer path for this host would get the cookie.
-        "metadata": {"annotations": {"traefik.ingress.kubernetes.io/router.priority": (i64::MAX - 1000).to_string()}},
+        "metadata": {"annotations": {
+            // Traefik's highest priority. Otherwise an Ingress with a longer path for this host would get the cookie.
+            "traefik.ingress.kubernetes.io/router.priority": (i64::MAX - 1000).to_string(),
+            // The URL of a login's callback has the authorization code.
+            "traefik.ingress.kubernetes.io/router.observability.accesslogs": "false",
+        }},
         "spec": {
             "ingressClassName": CLASS,
             "rules": [{"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}],

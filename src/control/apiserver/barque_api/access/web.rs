@@ -128,7 +128,10 @@ async fn audited(
     // Whoever reaches the API port can forge the header, so the peer has a limit too.
     let client = request.headers().get("x-real-ip").and_then(|value| value.to_str().ok()?.parse().ok());
     let client = client.unwrap_or(peer.ip());
-    api.logins_by_proxy.of(&[peer.ip()]).admit_if(|| api.browser_logins.of(&[peer.ip(), client]).admit())?;
+    // A flood must not keep a session alive.
+    if request.uri().path() != "/logout" || session(api, request.headers()).await?.is_err() {
+        api.logins_by_proxy.of(&[peer.ip()]).admit_if(|| api.browser_logins.of(&[peer.ip(), client]).admit())?;
+    }
     // Links and logouts must work while the provider hangs.
     let permit = || api.pending_logins.try_acquire(&peer.ip().to_string()).ok_or_else(too_many);
     let _permit = (request.uri().path() == CALLBACK).then(permit).transpose()?;
