@@ -47,8 +47,8 @@ pub struct AuditContext {
 struct Known {
     record: Record,
     exchange: Exchange,
-    /// User and groups, for the policy.
-    user: (String, Vec<String>),
+    /// Added to the record only for an event: most reads have none.
+    caller: Option<Caller>,
     requested: Requested,
     /// How much is logged; decided at the first stage.
     treatment: Option<RequestAuditConfig>,
@@ -118,9 +118,7 @@ impl AuditContext {
     /// Sets the user.
     pub fn set_user(&self, caller: &Caller) {
         if self.log.is_some() {
-            let mut known = self.known();
-            known.record.user = caller.user_info();
-            known.user = (caller.user.clone(), caller.groups.clone());
+            self.known().caller = Some(caller.clone());
         }
     }
 
@@ -205,6 +203,7 @@ impl AuditContext {
             let writes = !matches!(known.record.verb.as_str(), "get" | "list" | "watch" | "head");
             let line = treatment.includes(Stage::RequestReceived).then(|| {
                 let received = known.record.received;
+                known.add_user();
                 known.record.line(Stage::RequestReceived, received, &treatment, &Exchange::default())
             });
             (line, writes)
@@ -289,13 +288,17 @@ impl AuditContext {
 
 impl Known {
     fn treat(&mut self, log: &Log) -> &RequestAuditConfig {
-        let (name, groups) = &self.user;
+        let (name, groups) = self.caller.as_ref().map(|it| (&it.user[..], &it.groups[..])).unwrap_or_default();
         self.treatment.get_or_insert_with(|| log.evaluate(&rbac::User { name, groups }, &self.requested.attributes()))
     }
 
     /// The event for a response that is complete, or `begun`, if there is to be one.
     fn respond(&mut self, log: &Log, code: u16, begun: bool) -> Option<Vec<u8>> {
         let treatment = self.treat(log).clone();
+        if treatment.level == Level::None {
+            self.ended = true;
+            return None;
+        }
         if self.exchange.status.is_null() {
             self.exchange.status = json!({"metadata": {}, "code": code});
         }
@@ -309,8 +312,15 @@ impl Known {
         self.line(if begun { Stage::ResponseStarted } else { Stage::ResponseComplete }, &treatment)
     }
 
-    fn line(&self, stage: Stage, treatment: &RequestAuditConfig) -> Option<Vec<u8>> {
-        treatment.includes(stage).then(|| self.record.line(stage, base::clock::now(), treatment, &self.exchange))
+    fn line(&mut self, stage: Stage, treatment: &RequestAuditConfig) -> Option<Vec<u8>> {
+        treatment.includes(stage).then(|| {
+            self.add_user();
+            self.record.line(stage, base::clock::now(), treatment, &self.exchange)
+        })
+    }
+
+    fn add_user(&mut self) {
+        self.record.user = self.caller.as_ref().map(Caller::user_info).unwrap_or_default();
     }
 }
 

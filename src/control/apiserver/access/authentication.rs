@@ -80,7 +80,11 @@ impl Bearer {
         headers.remove(AUTHORIZATION);
         let value = match given.as_slice() {
             [] => return Ok(None),
-            [value] => value.to_str().map_err(|_| "the Authorization header is not text")?,
+            // `HeaderValue::to_str` checks one byte at a time.
+            [value] => str::from_utf8(value.as_bytes())
+                .ok()
+                .filter(|text| text.is_ascii())
+                .ok_or("the Authorization header is not text")?,
             _ => return Err("multiple Authorization headers"),
         };
         let (scheme, rest) = value.trim().split_once(' ').unwrap_or_default();

@@ -1,6 +1,7 @@
 //! Verifies ID tokens, and remembers the valid ones for as long as the configuration and the issuer's keys stay the same.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use access_model::{Authentication, IdToken, IssuerDocuments, digest};
@@ -8,7 +9,6 @@ use identity::Caller;
 use jiff::Timestamp;
 use oidc::{Refusal, Token};
 use registry::access::records;
-use sha2::{Digest, Sha256};
 use state::{Precondition, State};
 use store::Store;
 
@@ -41,22 +41,29 @@ impl From<Refusal> for Refused {
     }
 }
 
-/// Valid tokens by their hashes.
+/// Valid tokens by a keyed hash, which is cheaper than SHA-256. Texts are compared only if their hashes are equal, so the
+/// time of a lookup reveals nothing about them.
 #[derive(Default)]
 struct Cache {
-    tokens: HashMap<[u8; 32], Arc<Verified>>,
+    tokens: HashMap<u64, (String, Arc<Verified>)>,
     bytes: usize,
 }
 
 pub struct IdTokens {
     store: Store,
     pub fetcher: KeyFetcher,
+    hasher: RandomState,
     cache: Mutex<Cache>,
 }
 
 impl IdTokens {
     pub fn new(outbound: Outbound) -> Self {
-        Self { store: outbound.store.clone(), fetcher: KeyFetcher::new(outbound), cache: Mutex::default() }
+        Self {
+            store: outbound.store.clone(),
+            fetcher: KeyFetcher::new(outbound),
+            hasher: RandomState::new(),
+            cache: Mutex::default(),
+        }
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -65,11 +72,8 @@ impl IdTokens {
 
     /// The result of an earlier verification, if it still holds.
     pub fn cached(&self, state: &State, text: &str, now: Timestamp) -> Option<Arc<Verified>> {
-        if self.cache().tokens.is_empty() {
-            return None;
-        }
-        let hash: [u8; 32] = Sha256::digest(text).into();
-        let known = Arc::clone(self.cache().tokens.get(&hash)?);
+        let hash = self.hasher.hash_one(text);
+        let known = Arc::clone(&self.cache().tokens.get(&hash).filter(|(known, _)| known == text)?.1);
         (now < known.token.expires && known.basis.iter().all(|record| state.check(record).is_ok())).then_some(known)
     }
 
@@ -89,7 +93,7 @@ impl IdTokens {
             *cache = Cache::default();
         }
         cache.bytes += text.len();
-        cache.tokens.insert(Sha256::digest(text).into(), Arc::clone(&verified));
+        cache.tokens.insert(self.hasher.hash_one(text), (text.to_owned(), Arc::clone(&verified)));
         Ok(verified)
     }
 }
