@@ -54,11 +54,11 @@ pub async fn run(path: &Path, servers: &[String]) -> Result<(), Error> {
         println!("{} is unchanged: all of its servers are current masters or proxies to them.", path.display());
         return Ok(());
     }
-    let login_servers = match &file.token {
-        Some(TokenSource::Plugin(plugin)) => plugin.value_of("--exec-credential").and(plugin.value_of("login")),
+    let login = match &file.token {
+        Some(TokenSource::Plugin(plugin)) => plugin.value_of("login").zip(plugin.value_of("--ca-hash")),
         _ => None,
     };
-    rewrite(path, &changes, login_servers)?;
+    rewrite(path, &changes, login)?;
     for (Server { cluster, address: from, .. }, to) in changes {
         let reason =
             if gone.contains(from) { "is unreachable and no longer a master" } else { "is listed more than once" };
@@ -94,7 +94,7 @@ fn plan<'a>(
     changes
 }
 
-fn rewrite(path: &Path, changes: &[(&Server, &Address)], login_servers: Option<&str>) -> Result<(), Error> {
+fn rewrite(path: &Path, changes: &[(&Server, &Address)], login: Option<(&str, &str)>) -> Result<(), Error> {
     // A symbolic link stays one.
     let path = path.canonicalize().map_err(Error::file("find", path))?;
     let mut text = std::fs::read_to_string(&path).map_err(Error::file("read", &path))?;
@@ -107,8 +107,8 @@ fn rewrite(path: &Path, changes: &[(&Server, &Address)], login_servers: Option<&
             ))
         })?;
     }
-    if let Some(servers) = login_servers {
-        text = add_login_servers(&text, servers, changes.iter().map(|(_, to)| *to)).ok_or_else(|| {
+    if let Some((servers, ca_hash)) = login {
+        text = add_login_servers(&text, servers, ca_hash, changes.iter().map(|(_, to)| *to)).ok_or_else(|| {
             Error::Usage(format!(
                 "{} is unchanged: failed to update the servers of its login; run `barque login` again",
                 path.display()
@@ -146,14 +146,22 @@ fn replace(text: &str, entry: &str, from: &Address, to: &Address) -> Option<Stri
 }
 
 /// The text in which the credential plugin of `barque login` asks the `added` servers before its present ones.
-fn add_login_servers<'a>(text: &str, servers: &str, added: impl Iterator<Item = &'a Address>) -> Option<String> {
+fn add_login_servers<'a>(
+    text: &str,
+    servers: &str,
+    ca_hash: &str,
+    added: impl Iterator<Item = &'a Address>,
+) -> Option<String> {
     let mut all = servers.to_owned();
     for server in added.map(Address::to_string) {
         if all.split(',').all(|known| known != server) {
             all = format!("{server},{all}");
         }
     }
-    let has_all = |user: &Value| user["user"]["exec"]["args"][1] == all;
+    let has_all = |user: &Value| {
+        let args = &user["user"]["exec"]["args"];
+        args[1] == all && args[3] == ca_hash
+    };
     let mut candidates =
         text.match_indices(servers).map(|(at, _)| [&text[..at], &all, &text[at + servers.len()..]].concat());
     candidates.find(|changed| {
@@ -169,10 +177,13 @@ mod tests {
     #[test]
     fn update_tells_the_login_plugin_of_new_masters() {
         let yaml = |servers: &str| {
-            format!("# https://a:1\nusers:\n- user:\n    exec:\n      args:\n      - login\n      - {servers}\n")
+            let user = |servers: &str, ca: &str| {
+                format!("- user: {{exec: {{args: [login, '{servers}', --ca-hash, {ca}]}}}}\n")
+            };
+            format!("users:\n{}{}", user("https://a:1", "other"), user(servers, "own"))
         };
         let added: [Address; 3] = ["b:1", "a:1", "b:1"].map(|address| address.parse().unwrap());
-        let updated = add_login_servers(&yaml("https://a:1"), "https://a:1", added.iter());
+        let updated = add_login_servers(&yaml("https://a:1"), "https://a:1", "own", added.iter());
         assert_eq!(updated, Some(yaml("https://b:1,https://a:1")));
     }
 

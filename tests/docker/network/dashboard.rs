@@ -227,7 +227,8 @@ fn logout_works_during_a_flood_and_no_secret_is_logged(edge: &Edge, browser: &Br
     let logs = until("Traefik's logs", || edge.machines.kubectl(&logs));
     assert!(logs.contains("rival") && logs.contains("\"GET / HTTP") && !logs.contains("code="), "{logs}");
     for secret in secrets {
-        let found = Command::new("grep").args(["-rlsF", "--", secret]).arg(edge.machines.dir()).output().expect("grep");
+        let found =
+            Command::new("grep").args(["-rlsF", "--", secret]).arg(edge.machines.root()).output().expect("grep");
         assert!(found.stdout.is_empty() && !logs.contains(secret), "{found:?}");
     }
 }

@@ -272,7 +272,7 @@ impl Machines {
     }
 
     /// The directory with the data and logs of all machines.
-    pub fn dir(&self) -> &Path {
+    pub fn root(&self) -> &Path {
         self.folder.path()
     }
 
