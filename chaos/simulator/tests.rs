@@ -5,8 +5,8 @@ use std::process::{Command, Output};
 
 /// How many seeds run, from 0 on: about two minutes of CPU time.
 const SEEDS: &str = "240";
-/// The same for the control plane: about 15 seconds.
-const CONTROL_SEEDS: &str = "8";
+/// The same for the control plane: about 25 seconds.
+const CONTROL_SEEDS: &str = "16";
 
 fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_simulator")).args(arguments).output().expect("the simulator starts")

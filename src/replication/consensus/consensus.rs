@@ -181,6 +181,7 @@ impl Consensus {
             monitor.save_before_vote(),
         );
         let caller = Caller {
+            exits: crate::network::exits::Exits::default(),
             cluster: options.cluster.clone(),
             id: options.id,
             dialer: Arc::clone(&options.dialer),

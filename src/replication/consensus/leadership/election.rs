@@ -3,8 +3,8 @@
 //!
 //! On busy processors a living leader may send nothing for a while. So a silent leader is probed, time in which this
 //! master itself did not run does not count as silence, and both extend the silence for a limited time. They do not
-//! when the process of the leader has ended, because that closes the connection: then the silence counts from its last
-//! message.
+//! when the connection to the leader has closed: then the silence counts from its last message. If its process has ended,
+//! the pre-vote begins at once (`leader_exit`).
 //!
 //! openraft 0.9 has no pre-vote and randomizes its timeout only once, so its timer is not used. A denied pre-vote
 //! returns the other master's term, which the candidate adopts before it retries: newer terms and longer logs cannot
@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::ServerState;
 use openraft::raft::VoteRequest;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info};
 
 use crate::consensus::Inner;
@@ -84,21 +84,23 @@ pub async fn run(inner: Arc<Inner>) {
     // The last election failed. On a slow disk a vote takes longer than the shortest round, and a new election makes it
     // void.
     let mut failed = false;
-    let metrics = inner.raft.metrics();
+    let (metrics, mut exits) = (inner.raft.metrics(), inner.peers.exits().subscribe());
     loop {
         restore_term(&inner).await;
         let now = Instant::now();
         if inner.transferring.load(Ordering::SeqCst) && metrics.borrow().state == ServerState::Leader {
             not_before = now + 2 * lease;
         }
-        let due = (inner.leader_silent_since() + wait).max(not_before);
+        let has_exited = inner.leader_has_exited();
+        let due = not_before.max(if has_exited { now } else { inner.leader_silent_since() + wait });
         let mut step = decide(&metrics.borrow(), inner.id, due, now, inner.timers.heartbeat);
         if !matches!(step, Step::Wait(_)) && !inner.may_stand() {
             step = Step::Wait(now + inner.timers.heartbeat);
         }
         let elect = match step {
             Step::Wait(until) => {
-                sleep_until(until).await;
+                // Either ends the wait.
+                let _ = timeout_at(until, exits.changed()).await;
                 let late = until.elapsed();
                 if late > inner.timers.heartbeat / 4 {
                     inner.contact.record_pause(late);
@@ -106,6 +108,13 @@ pub async fn run(inner: Arc<Inner>) {
                 continue;
             }
             Step::Elect => true,
+            Step::PreVote if has_exited => {
+                if pre_vote(&inner).await != PreVoteOutcome::Granted || inner.contact.is_abstaining() {
+                    not_before = Instant::now() + inner.pause_after_exit();
+                    continue;
+                }
+                true
+            }
             Step::PreVote => match pre_vote(&inner).await {
                 PreVoteOutcome::Granted => true,
                 PreVoteOutcome::Denied => false,
@@ -231,7 +240,7 @@ impl Inner {
 async fn wait_for_outcome(inner: &Inner, until: Instant) -> bool {
     let mut metrics = inner.raft.metrics();
     let over = metrics.wait_for(|seen| seen.state == ServerState::Leader || seen.running_state.is_err());
-    tokio::time::timeout_at(until, over).await.is_ok()
+    timeout_at(until, over).await.is_ok()
 }
 
 /// Adopts a term as a follower, by a vote for a master that does not exist. Candidates then use the next term; a leader
@@ -289,7 +298,7 @@ async fn pre_vote(inner: &Inner) -> PreVoteOutcome {
         }
     }
     // A leader may have sent a message meanwhile.
-    if inner.leader_silent_since().elapsed() >= inner.timers.election_max {
+    if inner.leader_has_exited() || inner.leader_silent_since().elapsed() >= inner.timers.election_max {
         PreVoteOutcome::Granted
     } else {
         PreVoteOutcome::Denied

@@ -105,7 +105,8 @@ impl LeaderContact {
 
     /// Records that this master holds no election for so long.
     pub fn abstain(&self, time: Duration) {
-        *self.abstains_until.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + time;
+        let mut until = self.abstains_until.lock().unwrap_or_else(PoisonError::into_inner);
+        *until = (*until).max(Instant::now() + time);
     }
 
     /// Whether that time is still running.

@@ -4,6 +4,7 @@ pub mod api_address;
 pub mod connectivity;
 pub mod election;
 pub mod leader_contact;
+mod leader_exit;
 pub mod tenure;
 pub mod transfer;
 

@@ -81,6 +81,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
             if !inner.supports(term, vote.last_log_id) {
                 return Response::Unavailable("this master cannot vote for that log now".into());
             }
+            inner.end_lease_for(&vote).await;
             let answer = inner.raft.vote(vote).await;
             if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
                 inner.contact.record_message();
@@ -106,8 +107,12 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         Request::PreVote(ask) => {
             let voter = voter(&inner);
-            let granted = grants_pre_vote(voter, inner.timers.election_max, from, ask);
-            Response::PreVote(granted && inner.supports(ask.term, ask.last_log_id), voter.term)
+            let granted = grants_pre_vote(voter, inner.timers.election_max, from, ask)
+                && inner.supports(ask.term, ask.last_log_id);
+            if granted {
+                inner.defer_to_candidate();
+            }
+            Response::PreVote(granted, voter.term)
         }
         Request::ReadIndex => read_index(&inner).await.map_or_else(Response::Unavailable, Response::ReadIndex),
         Request::ConnectedVoters => Response::ConnectedVoters(connectivity::connected_voters(&inner)),
@@ -190,7 +195,7 @@ fn usage(inner: &Inner, request: store::UsageRequest) -> Response {
 }
 
 fn voter(inner: &Inner) -> Voter {
-    let silence = inner.leader_silent_since().elapsed();
+    let silence = if inner.leader_has_exited() { Duration::MAX } else { inner.leader_silent_since().elapsed() };
     // Also true before its tenure has begun.
     let leads = tenure::leads_with_quorum(inner).is_some();
     let term = inner.raft.metrics().borrow().current_term;

@@ -1,5 +1,6 @@
 //! Network between masters: one connection to each other master over mutual TLS, with many requests at once on it.
 
+pub mod exits;
 pub mod followers;
 pub mod frame;
 pub mod handler;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
+use super::exits::Exits;
 use super::frame::{self, Frame, Kind};
 use super::link::{CallError, Link, PendingResponse};
 use super::message::{About, Features, Hello, Process, Request, Response};
@@ -21,8 +22,10 @@ use crate::rollback::{Halt, Monitor};
 
 /// Deadline for connecting, handshake and hello together.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
-/// Interval between attempts to connect: constant, because a master that is back must be found at once.
+/// Longest interval between attempts to connect: short, because a master that is back must be found at once.
 const RECONNECT_EVERY: Duration = Duration::from_millis(60);
+/// The first interval after a lost connection. The attempt shows whether the other process has ended.
+const RECONNECT_FIRST: Duration = Duration::from_millis(1);
 /// Interval between pings. Each has a deadline of three intervals, unless it waits behind other requests.
 const PING_EVERY: Duration = Duration::from_millis(500);
 const PING_DEADLINE: Duration = Duration::from_millis(1_500);
@@ -49,6 +52,7 @@ pub struct Caller {
     /// The longest round trip with which a leader can confirm a read.
     pub round_trip_max: Duration,
     pub monitor: Arc<Monitor>,
+    pub exits: Exits,
 }
 
 /// The connections to all other masters.
@@ -84,6 +88,11 @@ impl Peers {
     /// The reason why it was not reached.
     pub async fn reach(&self, id: u64, address: &str) -> io::Result<Option<Process>> {
         timeout(CONNECT_DEADLINE, connect(&self.caller, id, address)).await?.map(|(_, remote)| remote.process)
+    }
+
+    /// The masters whose processes have ended.
+    pub fn exits(&self) -> &Exits {
+        &self.caller.exits
     }
 
     /// The process of this master.
@@ -364,6 +373,7 @@ impl Peer {
 async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) {
     let mut current_address = shared.current_address.subscribe();
     let mut last_failure = String::new();
+    let (mut pause, mut was_connected) = (RECONNECT_EVERY, false);
     loop {
         let address = current_address.borrow_and_update().clone();
         let connecting = timeout(CONNECT_DEADLINE, connect(&caller, id, &address));
@@ -371,11 +381,19 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
             connected = connecting => connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut))),
             Ok(()) = current_address.changed() => continue,
         };
+        let was_refused = connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+        caller.exits.record_attempt(id, was_connected && was_refused);
         let failure = match connected {
             Ok((stream, remote)) => {
                 info!(peer = id, %address, "connected to peer");
                 last_failure.clear();
+                was_connected = true;
+                let since = Instant::now();
                 let error = serve_link(stream, remote, (id, &caller), &shared).await;
+                // Connections that break at once must not be opened in a tight loop.
+                if since.elapsed() >= RECONNECT_EVERY {
+                    pause = RECONNECT_FIRST;
+                }
                 format!("connection lost: {error}")
             }
             Err(error) => format!("cannot connect: {error}"),
@@ -394,7 +412,8 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
                 Ok(()) = current_address.changed() => continue,
             }
         }
-        tokio::time::sleep(RECONNECT_EVERY).await;
+        tokio::time::sleep(pause).await;
+        pause = (2 * pause).min(RECONNECT_EVERY);
     }
 }
 

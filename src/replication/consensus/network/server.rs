@@ -78,6 +78,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>) {
                     let served = async {
                         let (master, stream) = greet(&server, &refusals, handshake.await?, &from).await?;
                         drop(held);
+                        let _open = server.peers.exits().incoming(master);
                         answer_requests(&server, master, stream).await
                     };
                     if let Err(error) = served.await {
