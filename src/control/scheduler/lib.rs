@@ -42,6 +42,7 @@ pub use plan::{Binding, Plan, Planner, Unschedulable};
 pub use pod::{PodInfo, Templates};
 pub use preemption::Nomination;
 pub use run::run;
+pub use run::standby::Standby;
 pub use run::stepper::Stepper;
 pub use run::verdicts::Judge;
 pub use snapshot::Snapshot;

@@ -10,6 +10,7 @@ mod mirror;
 mod nominations;
 mod pod_reader;
 mod queue;
+pub(crate) mod standby;
 pub(crate) mod stepper;
 mod storage;
 pub(crate) mod verdicts;
@@ -23,10 +24,10 @@ use futures::future::BoxFuture;
 use registry::{Registry, events};
 use state::State;
 use store::FencedStore;
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use engine::Engine;
+use standby::Standby;
 use writes::{Writer, Writes};
 
 /// Unschedulable pods are tried again after this time even without a relevant change, as upstream does.
@@ -38,22 +39,23 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Most revisions that are followed on a thread of the async runtime, which also serves requests.
 const INLINE_REVISIONS_MAX: u64 = 64;
 
-/// Schedules pods until `stopping`, or until another leader has taken over. `ready` is notified once the first plan is
-/// made, for which all objects are read.
+/// Schedules pods until `stopping`, or until another leader has taken over. It reads only what `standby` has not read.
 pub fn run(
     store: FencedStore,
     registry: Arc<Registry>,
-    ready: Arc<Notify>,
+    standby: Arc<Standby>,
     stopping: Stopping,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let recorder = events::recorder(store.clone(), stopping.clone());
-        stopping.unless(schedule(Writer { store, registry, recorder }, &ready)).await;
+        stopping.unless(schedule(Writer { store, registry, recorder }, &standby)).await;
     })
 }
 
-async fn schedule(writer: Writer, ready: &Notify) {
+async fn schedule(writer: Writer, standby: &Standby) {
     let mut engine = Box::<Engine>::default();
+    engine.mirror = standby.take().await;
+    let mut has_planned = false;
     let mut changes = writer.store.changes();
     let mut backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
     let (mut paused_until, mut retry_all_at) = (Instant::now(), Instant::now() + RETRY_ANYWAY_AFTER);
@@ -70,7 +72,7 @@ async fn schedule(writer: Writer, ready: &Notify) {
         }
         let is_paused = now < paused_until;
         let behind = engine.mirror.revision.map(|known| state.revision().0.saturating_sub(known.0));
-        let is_near = behind.is_some_and(|behind| behind <= INLINE_REVISIONS_MAX);
+        let is_near = has_planned && behind.is_some_and(|behind| behind <= INLINE_REVISIONS_MAX);
         if is_near {
             engine.catch_up(&state, is_paused);
         }
@@ -85,8 +87,8 @@ async fn schedule(writer: Writer, ready: &Notify) {
         }
         let Some((returned, writes)) = decide(engine, state.clone(), is_paused).await else { return };
         engine = returned;
-        if behind.is_none() {
-            ready.notify_one();
+        if !std::mem::replace(&mut has_planned, true) {
+            standby.planned.notify_one();
         }
         if writes.has_unschedulable {
             paused_until = paused_until.max(Instant::now() + (now.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));

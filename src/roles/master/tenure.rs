@@ -8,9 +8,10 @@ use base::{Backoff, Stopping, TaskGroup};
 use consensus::{Consensus, Leadership};
 use objects::allocation::Network;
 use registry::Registry;
+use scheduler::Standby;
 use state::Token;
 use store::{FencedStore, Liveness, Store};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 pub use crate::authorities::Published;
@@ -54,6 +55,10 @@ pub struct Dependencies {
 /// Runs scheduler and controllers in each tenure of this master, until it stops.
 pub async fn run(mut dependencies: Dependencies) {
     loop {
+        let standby = Arc::new(Standby::default());
+        let (prepared, store) = (Arc::clone(&standby), dependencies.store.clone());
+        let following = TaskGroup::new("follower");
+        following.spawn("scheduler standby", async move { prepared.follow(&store).await });
         let next = dependencies.leadership.wait_for(|now| matches!(now, Leadership::Leader { .. }));
         let token = match dependencies.stopping.unless(next).await {
             Some(Ok(now)) => match *now {
@@ -63,10 +68,11 @@ pub async fn run(mut dependencies: Dependencies) {
             // Stopping, or consensus has ended.
             Some(Err(_)) | None => return,
         };
+        following.abort_and_join().await;
         info!(token = token.0, "starting scheduler and controllers");
         let scope = dependencies.stopping.child();
         let published = dependencies.published.borrow_and_update().clone();
-        let running = start(&dependencies, published, token, scope.stopping());
+        let running = start(&dependencies, published, token, standby, scope.stopping());
         let over = async {
             tokio::select! {
                 // Consensus has logged the reason.
@@ -82,16 +88,21 @@ pub async fn run(mut dependencies: Dependencies) {
     }
 }
 
-fn start(dependencies: &Dependencies, published: Published, token: Token, stopping: Stopping) -> TaskGroup {
+fn start(
+    dependencies: &Dependencies,
+    published: Published,
+    token: Token,
+    standby: Arc<Standby>,
+    stopping: Stopping,
+) -> TaskGroup {
     let group = TaskGroup::new("leader");
     let store = FencedStore::new(dependencies.store.clone(), token);
     let (scheduler_store, scheduler_registry) = (store.clone(), Arc::clone(&dependencies.registry));
-    let scheduler_ready = Arc::new(Notify::new());
-    let ready = Arc::clone(&scheduler_ready);
+    let prepared = Arc::clone(&standby);
     group.spawn(
         "scheduler",
         restarting("scheduler", stopping.clone(), move |stopping| {
-            scheduler::run(scheduler_store.clone(), Arc::clone(&scheduler_registry), Arc::clone(&ready), stopping)
+            scheduler::run(scheduler_store.clone(), Arc::clone(&scheduler_registry), Arc::clone(&prepared), stopping)
         }),
     );
     let (liveness, consensus) = (Arc::clone(&dependencies.liveness), Arc::clone(&dependencies.consensus));
@@ -119,7 +130,7 @@ fn start(dependencies: &Dependencies, published: Published, token: Token, stoppi
     let (consensus, store) = (Arc::clone(&dependencies.consensus), dependencies.store.clone());
     group.spawn("controllers", async move {
         crate::level::initialize(&consensus, &store).await;
-        if tokio::time::timeout(SCHEDULER_HEAD_START, scheduler_ready.notified()).await.is_err() {
+        if tokio::time::timeout(SCHEDULER_HEAD_START, standby.planned()).await.is_err() {
             info!("scheduler is still reading the state, starting controllers");
         }
         running.await;

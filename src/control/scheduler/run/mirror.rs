@@ -52,6 +52,8 @@ pub(super) struct Mirror {
     pub revision: Option<Revision>,
     /// Nominated pods that may lack their reservation. They get it once all changes are read.
     pub unreserved: Vec<Key>,
+    /// Whether every binding after `revision` is this scheduler's own, or was made with the pod.
+    is_leading: bool,
     resources: Vec<Resource>,
     reader: PodReader,
     assigned: HashMap<Key, Assigned>,
@@ -71,7 +73,16 @@ impl Mirror {
         storage::sync_classes(&mut mirror.snapshot.storage, state);
         mirror.snapshot.update_volume_room();
         mirror.reserve();
-        Self { resources, revision: Some(state.revision()), ..mirror }
+        Self { resources, revision: Some(state.revision()), is_leading: true, ..mirror }
+    }
+
+    /// Follows a state in which another master schedules.
+    pub fn stand_by(mut self, state: &State) -> Self {
+        if !self.catch_up(state) {
+            self = Self::list(state);
+        }
+        // No pod is parked, and the first plan must answer all requests for volume space.
+        Self { is_leading: false, changes: Changes { cluster: true, ..Changes::default() }, ..self }
     }
 
     /// Reads the objects that have changed. Returns `false` when their events are compacted, and a new list is needed.
@@ -99,7 +110,7 @@ impl Mirror {
         }
         self.snapshot.update_volume_room();
         self.reserve();
-        self.revision = Some(state.revision());
+        (self.revision, self.is_leading) = (Some(state.revision()), true);
         true
     }
 
@@ -143,9 +154,9 @@ impl Mirror {
         }
     }
 
-    /// Whether a pod has a controller that gave it its node. That is not known of the pods of the first list.
+    /// Whether a pod has a controller that gave it its node. That is not known of pods from before the tenure.
     fn is_pinned(&self, key: &Key, pod: &PodInfo) -> bool {
-        if pod.node_name.is_empty() || pod.template.owner.is_none() || self.revision.is_none() {
+        if pod.node_name.is_empty() || pod.template.owner.is_none() || !self.is_leading {
             return false;
         }
         match self.assigned.get(key).filter(|known| known.info.uid == pod.uid) {

@@ -147,9 +147,9 @@ async fn scheduler_binds_all_of_a_thousand_pending_pods() {
 #[tokio::test]
 async fn the_scheduler_reports_that_it_is_ready_even_without_pods() {
     let (store, _direct, fenced) = world();
-    let (ready, shutdown) = (Arc::new(Notify::new()), base::Shutdown::new());
+    let (ready, shutdown) = (Arc::new(Standby::default()), base::Shutdown::new());
     let running = tokio::spawn(run(fenced, registry(&store), Arc::clone(&ready), shutdown.stopping()));
-    tokio::time::timeout(Duration::from_secs(20), ready.notified()).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), ready.planned()).await.unwrap();
     shutdown.trigger();
     running.await.unwrap();
 }
