@@ -56,6 +56,16 @@ pub enum Error {
         /// What the system said.
         source: io::Error,
     },
+    /// The kernel has refused a change of a pod's link.
+    #[error("failed to configure the link of pod {address} in {place}: {source}")]
+    PodLink {
+        /// The pod's address.
+        address: Ipv4Addr,
+        /// The network namespace.
+        place: String,
+        /// The system's error.
+        source: io::Error,
+    },
     /// The kernel's list of connections cannot be read or changed.
     #[error("failed to delete conntrack entries of removed endpoints or peers: {0}")]
     Connections(io::Error),

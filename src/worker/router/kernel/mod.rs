@@ -31,6 +31,7 @@ mod sockets;
 mod state;
 mod tables;
 mod tunnels;
+mod veth;
 mod wireguard;
 
 #[cfg(test)]

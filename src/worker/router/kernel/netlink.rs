@@ -27,7 +27,12 @@ pub(super) fn ask(socket: &Socket, kind: u16, payload: &[u8]) -> io::Result<Vec<
 
 /// Sends a request and waits for its acknowledgement.
 pub(super) fn order(socket: &Socket, kind: u16, payload: &[u8]) -> io::Result<()> {
-    send(socket, kind, NLM_F_REQUEST | NLM_F_ACK, payload)?;
+    order_with(socket, kind, 0, payload)
+}
+
+/// The same with further flags, such as `NLM_F_CREATE`.
+pub(super) fn order_with(socket: &Socket, kind: u16, flags: u16, payload: &[u8]) -> io::Result<()> {
+    send(socket, kind, NLM_F_REQUEST | NLM_F_ACK | flags, payload)?;
     receive(socket).map(drop)
 }
 

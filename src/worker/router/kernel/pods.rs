@@ -1,16 +1,19 @@
 //! The link between a pod and its node's router.
 
-use super::names::pod_link;
+use super::names::{UPLINK, VXLAN, pod_link};
 use super::plan::{self, NEIGHBOUR, ROUTER};
-use super::programs::{ip, try_ip};
+use super::programs::{inside, place};
+use super::rtnetlink::{DEADLINE, query};
 use super::state::{Plan, Route, State};
-use super::{Error, HOST, Setup, conntrack, peers, settings};
+use super::{Error, HOST, Setup, conntrack, netlink, settings, veth};
 use ipnet::{Ipv4Net, Ipv6Net};
+use netlink_sys::Socket;
+use netlink_sys::protocols::NETLINK_ROUTE;
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
 /// The pod's end.
 pub(super) const INTERFACE: &str = "eth0";
@@ -37,15 +40,16 @@ pub(super) async fn attach(
     }
 
     let link = pod_link(address);
-    let mut outside = State::read(Some(router)).await?;
-    let mut within = State::read(Some(pod)).await?;
-    let mtu = plan::mtu(setup, &State::default(), &outside);
-    if !matches!((outside.link(&link), within.link(INTERFACE)), (Some(one), Some(other)) if one.joins(other)) {
+    let name = link.clone();
+    let outside = query(Some(router), "links", move |socket| State::of_links(socket, &[&name, UPLINK, VXLAN])).await?;
+    let within = query(Some(pod), "links", |socket| State::of_links(socket, &[INTERFACE])).await?;
+    let is_new = !matches!((outside.link(&link), within.link(INTERFACE)), (Some(one), Some(other)) if one.joins(other));
+    if is_new {
         settings::pod(pod).await?;
         // What a former pod at this address, or a former router, has left.
-        for (namespace, state, name) in [(router, &outside, link.as_str()), (pod, &within, INTERFACE)] {
-            if state.link(name).is_some() {
-                try_ip(Some(namespace), &format!("link delete dev {name}\n")).await?;
+        for (namespace, state, name) in [(router, &outside, link.clone()), (pod, &within, INTERFACE.to_owned())] {
+            if state.link(&name).is_some() {
+                change(namespace, address, move |socket| veth::delete(socket, &name)).await?;
             }
         }
         if has_policies {
@@ -54,20 +58,36 @@ pub(super) async fn attach(
                     .await?;
             }
         }
-        let pair = format!(
-            "link add name {link} mtu {mtu} type veth peer name {INTERFACE} mtu {mtu} netns {}\n",
-            pod.display()
-        );
-        ip(Some(router), &pair).await?;
-        outside = State::read(Some(router)).await?;
-        within = State::read(Some(pod)).await?;
     }
+    let (mtu, (there, here)) = (plan::mtu(setup, &State::default(), &outside), plans(setup, &link, address, ipv6));
+    let path = pod.to_owned();
+    change(router, address, move |socket| {
+        if is_new {
+            veth::create(socket, &link, INTERFACE, &fs::File::open(path)?, mtu)?;
+        }
+        configure_end(socket, State::of_links(socket, &[&link])?, &link, mtu, &there)
+    })
+    .await?;
+    change(pod, address, move |socket| configure_end(socket, State::dump(socket)?, INTERFACE, mtu, &here)).await
+}
+
+fn configure_end(socket: &Socket, mut have: State, name: &str, mtu: u32, plan: &Plan) -> io::Result<()> {
     // The MTU may have changed before this process knew the pod.
-    ip(Some(pod), &peers::resize(&within, mtu, |name| name == INTERFACE)).await?;
-    ip(Some(router), &peers::resize(&outside, mtu, |name| name == link)).await?;
-    let (there, here) = plans(setup, &link, address, ipv6);
-    ip(Some(router), &there.commands(&outside)).await?;
-    ip(Some(pod), &here.commands(&within)).await
+    if let Some(link) = have.links.iter_mut().find(|link| link.name == name) {
+        veth::resize(socket, link, mtu)?;
+    }
+    veth::configure(socket, plan, &have)
+}
+
+/// Sends requests about the link of the pod with this address, in the namespace of one of its ends.
+async fn change(
+    namespace: &Path,
+    address: Ipv4Addr,
+    requests: impl FnOnce(&Socket) -> io::Result<()> + Send + 'static,
+) -> Result<(), Error> {
+    let job = inside(namespace, move || requests(&netlink::open(NETLINK_ROUTE)?));
+    let outcome = base::within(DEADLINE, "configuring a pod's link", job).await??;
+    outcome.map_err(|source| Error::PodLink { address, place: place(Some(namespace)), source })
 }
 
 /// What the router and the pod have for each other.

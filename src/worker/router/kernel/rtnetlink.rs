@@ -18,7 +18,7 @@ use netlink_packet_route::route::{
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc::{
-    IFLA_ADDRESS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_LINK, IFLA_LINKINFO, IFLA_MTU, RTM_GETADDR,
+    ENODEV, IFLA_ADDRESS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_LINK, IFLA_LINKINFO, IFLA_MTU, RTM_GETADDR,
     RTM_GETLINK, RTM_GETNEIGH, RTM_GETROUTE,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Dumps wait for the kernel's lock on all network configuration, which the removal of a namespace holds for a while.
-const DEADLINE: Duration = Duration::from_secs(30);
+pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A link.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -98,6 +98,16 @@ pub(super) fn links(socket: &Socket) -> io::Result<BTreeMap<u64, Link>> {
     Ok(links)
 }
 
+/// The link of this name, without its addresses.
+pub(super) fn link(socket: &Socket, name: &str) -> io::Result<Option<Link>> {
+    let mut request = LinkMessage::default();
+    request.attributes.push(LinkAttribute::IfName(name.to_owned()));
+    match ask(socket, RTM_GETLINK, &bytes(&request)) {
+        Err(error) if error.raw_os_error() == Some(ENODEV) => Ok(None),
+        reply => Ok(decode_link(&reply?)),
+    }
+}
+
 /// The routes of all tables.
 pub(super) fn routes(socket: &Socket) -> io::Result<Vec<RouteEntry>> {
     dump(socket, RTM_GETROUTE, &bytes(&RouteHeader::default()), |payload| {
@@ -121,7 +131,7 @@ pub(super) fn neighbours(socket: &Socket, family: AddressFamily) -> io::Result<V
     dump(socket, RTM_GETNEIGH, &bytes(&NeighbourHeader { family, ..NeighbourHeader::default() }), decode_neighbour)
 }
 
-fn bytes(message: &impl Emitable) -> Vec<u8> {
+pub(super) fn bytes(message: &impl Emitable) -> Vec<u8> {
     let mut bytes = vec![0; message.buffer_len()];
     message.emit(&mut bytes);
     bytes

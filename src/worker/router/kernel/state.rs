@@ -4,10 +4,11 @@ use super::Error;
 use super::rtnetlink::{self, RouteEntry};
 use ipnet::IpNet;
 use netlink_packet_route::route::RouteType;
+use netlink_sys::Socket;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
+use std::{fmt, io};
 
 pub(super) use super::rtnetlink::Link;
 
@@ -44,12 +45,20 @@ pub(super) struct Plan {
 impl State {
     /// Reads the state of a network namespace, or of the host's.
     pub async fn read(namespace: Option<&Path>) -> Result<Self, Error> {
-        rtnetlink::query(namespace, "links and routes", |socket| {
-            let (links, routes) = (rtnetlink::links(socket)?, rtnetlink::routes(socket)?);
-            let routes = routes.iter().filter_map(|entry| Route::of(entry, &links)).collect();
-            Ok(Self { links: links.into_values().collect(), routes })
-        })
-        .await
+        rtnetlink::query(namespace, "links and routes", Self::dump).await
+    }
+
+    /// Reads the state of a socket's namespace.
+    pub fn dump(socket: &Socket) -> io::Result<Self> {
+        let (links, routes) = (rtnetlink::links(socket)?, rtnetlink::routes(socket)?);
+        let routes = routes.iter().filter_map(|entry| Route::of(entry, &links)).collect();
+        Ok(Self { links: links.into_values().collect(), routes })
+    }
+
+    /// Reads only these links, without addresses and routes. The cost does not depend on the others.
+    pub fn of_links(socket: &Socket, names: &[&str]) -> io::Result<Self> {
+        let links = names.iter().filter_map(|name| rtnetlink::link(socket, name).transpose());
+        Ok(Self { links: links.collect::<io::Result<_>>()?, routes: BTreeSet::new() })
     }
 
     pub fn link(&self, name: &str) -> Option<&Link> {
@@ -147,29 +156,51 @@ impl fmt::Display for Route {
     }
 }
 
+/// One step towards a [`Plan`].
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Step<'a> {
+    Up(&'a str),
+    Address(&'a str, IpAddr),
+    Route(&'a Route),
+}
+
+/// As a command of `ip`.
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Up(link) => write!(out, "link set dev {link} up"),
+            Self::Address(link, IpAddr::V4(address)) => write!(out, "address replace {address}/32 dev {link}"),
+            // Nobody else can have it, and a check for duplicates would take a second.
+            Self::Address(link, IpAddr::V6(address)) => write!(out, "address replace {address}/128 dev {link} nodad"),
+            Self::Route(route) => write!(out, "route replace {route}"),
+        }
+    }
+}
+
 impl Plan {
-    /// The commands that add what `have` lacks. Nothing is removed or recreated. Links that are too narrow for IPv6 do
+    /// The steps that add what `have` lacks. Nothing is removed or recreated. Links whose MTU is too small for IPv6 do
     /// without it.
-    pub fn commands(&self, have: &State) -> String {
+    pub fn steps(&self, have: &State) -> Vec<Step<'_>> {
         let is_narrow = |name: &str| have.link(name).is_some_and(|link| link.mtu < IPV6_MTU);
-        let mut lines = Vec::new();
+        let mut steps = Vec::new();
         for (name, addresses) in &self.links {
             let link = have.link(name);
             if !link.is_some_and(|link| link.up) {
-                lines.push(format!("link set dev {name} up\n"));
+                steps.push(Step::Up(name));
             }
             let missing = addresses.iter().filter(|one| !link.is_some_and(|link| link.addresses.contains(*one)));
-            lines.extend(missing.filter(|one| one.is_ipv4() || !is_narrow(name)).map(|address| match address {
-                IpAddr::V4(address) => format!("address replace {address}/32 dev {name}\n"),
-                // Nobody else can have it, and a check for duplicates would take a second.
-                IpAddr::V6(address) => format!("address replace {address}/128 dev {name} nodad\n"),
-            }));
+            steps.extend(missing.filter(|one| one.is_ipv4() || !is_narrow(name)).map(|one| Step::Address(name, *one)));
         }
-        let routes = self.routes.difference(&have.routes);
+        let routes = self.routes.iter().filter(|route| !have.routes.contains(route));
         let possible =
             routes.filter(|one| one.destination.addr().is_ipv4() || !one.device.as_deref().is_some_and(is_narrow));
-        lines.extend(possible.map(|route| format!("route replace {route}\n")));
-        lines.concat()
+        steps.extend(possible.map(Step::Route));
+        steps
+    }
+
+    /// The same as commands of `ip`.
+    pub fn commands(&self, have: &State) -> String {
+        self.steps(have).iter().map(|step| step.to_string() + "\n").collect()
     }
 }
 
