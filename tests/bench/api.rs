@@ -209,7 +209,8 @@ pub fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> E
     move |error| Error::Aborted(format!("failed to {action}: {error}"))
 }
 
-fn refused(method: &Method, path: &str, status: StatusCode, body: &[u8]) -> Error {
+/// The error for a response with an unsuccessful status.
+pub fn refused(method: &Method, path: &str, status: StatusCode, body: &[u8]) -> Error {
     let body = String::from_utf8_lossy(&body[..body.len().min(500)]);
     Error::Client(client::Error::Api {
         code: status.as_u16(),

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use harness::Error;
 use http::Method;
 use testkit::Wait;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, interval_at, timeout};
 
 use crate::api::Api;
 use crate::manifests::{self, CONFIG_MAPS, PODS};
@@ -29,7 +30,7 @@ pub async fn measure(plane: &Plane) -> Result<(usize, [(&'static str, f64); 2]),
     plane.kill(leader)?;
     let began = Instant::now();
     let recovery = async {
-        let api = first_write(&survivors).await;
+        let api = first_write(&survivors, INTERVAL, DEADLINE, create_config_map).await;
         let write = began.elapsed();
         bind_pod(&api).await?;
         Ok((leader, [("write_s", write.as_secs_f64()), ("bound_s", began.elapsed().as_secs_f64())]))
@@ -38,24 +39,40 @@ pub async fn measure(plane: &Plane) -> Result<(usize, [(&'static str, f64); 2]),
     timeout(DEADLINE, recovery).await.map_err(late)?
 }
 
-/// Returns the first member that accepts a write. Attempts overlap, because one may hang on the dead leader.
-async fn first_write(survivors: &[Api]) -> Api {
-    let (mut writes, mut ticks, mut attempt) = (JoinSet::new(), interval(INTERVAL), 0);
+/// Returns the first member that accepts a write; the caller sets the overall deadline. An attempt starts every `period`,
+/// at each survivor in turn. Attempts overlap, because one may hang on the dead leader.
+pub async fn first_write<M: Clone, W: Future<Output = Result<(), Error>>>(
+    survivors: &[M],
+    period: Duration,
+    attempt_deadline: Duration,
+    write: impl Fn(M) -> W,
+) -> M {
+    let attempt = |member: usize| {
+        let written = timeout(attempt_deadline, write(survivors[member].clone()));
+        async move { matches!(written.await, Ok(Ok(()))).then_some(member) }
+    };
+    let mut writes = FuturesUnordered::new();
+    writes.push(attempt(0));
+    let (mut ticks, mut attempts) = (interval_at(Instant::now() + period, period), 1_usize);
     loop {
         tokio::select! {
             _ = ticks.tick(), if writes.len() < WRITES_MAX => {
-                let api = survivors[attempt % survivors.len()].clone();
-                let body = Bytes::from(manifests::config_map(&manifests::unique(PROBE), "").to_string());
-                writes.spawn(async move { api.send(Method::POST, CONFIG_MAPS, body).await.map(|_| api) });
-                attempt += 1;
+                writes.push(attempt(attempts % survivors.len()));
+                attempts += 1;
             }
-            Some(written) = writes.join_next() => {
-                if let Ok(Ok(api)) = written {
-                    return api;
+            Some(written) = writes.next() => {
+                if let Some(member) = written {
+                    return survivors[member].clone();
                 }
             }
         }
     }
+}
+
+/// Creates a ConfigMap, without retries.
+pub async fn create_config_map(api: Api) -> Result<(), Error> {
+    let body = Bytes::from(manifests::config_map(&manifests::unique(PROBE), "").to_string());
+    api.send(Method::POST, CONFIG_MAPS, body).await.map(drop)
 }
 
 async fn bind_pod(api: &Api) -> Result<(), Error> {

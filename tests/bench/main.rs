@@ -1,5 +1,5 @@
 //! Benchmarks: Barque's control plane beside Kubernetes' and etcd, large clusters of hollow nodes, container starts
-//! beside Swarm's, the pod network, and volumes. docs/benchmarks.md describes them.
+//! beside Swarm's, failures beside Nomad's, the pod network, and volumes. docs/benchmarks.md describes them.
 
 mod access;
 mod api;
@@ -8,6 +8,7 @@ mod backups;
 mod decision;
 mod eviction;
 mod failover;
+mod failures;
 mod footprint;
 mod insight;
 mod manifests;
@@ -72,6 +73,8 @@ enum What {
     Preemption(With<preemption::Arguments>),
     /// Idle cost, a rolling update and the leader's death, beside Kubernetes
     Operations(With<operations::Arguments>),
+    /// Recovery from the failure of the leader and of a node, beside etcd and Nomad; only prints its results
+    Failures(With<failures::Arguments>),
     /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
     Scale(With<scale::Arguments>),
     /// The time until all pods of a Deployment are ready on real agents; with --swarm beside Docker Swarm
@@ -134,6 +137,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Operations(With { own, options })) => {
             run(options, async |to| operations::measure(options, own, to).await)
         }
+        Some(What::Failures(With { own, options })) => run(options, async |_| failures::measure(options, own).await),
         Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
         Some(What::Writes(arguments)) => writes::measure(arguments),

@@ -16,6 +16,7 @@ pub enum System {
     Barque,
     Kubernetes,
     Etcd,
+    Nomad,
     /// The build of Barque that `--beside` names.
     #[value(skip)]
     Beside,
@@ -30,6 +31,7 @@ impl System {
             Self::Barque => "Barque",
             Self::Kubernetes => "Kubernetes",
             Self::Etcd => "etcd",
+            Self::Nomad => "Nomad",
             Self::Beside => "other build",
             Self::Swarm => "Swarm",
         }
@@ -41,10 +43,11 @@ pub struct Options {
     /// The `barque` program to measure [default: the one beside this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Runs, each on a new cluster; medians are reported [default: 3; scale: 1]
+    /// Runs, each on a new cluster; medians are reported [default: 3; scale: 1; failures: 5]
     #[arg(long, alias = "rounds", value_parser = clap::value_parser!(u16).range(1..))]
     runs: Option<u16>,
-    /// Systems to measure in alternation; etcd only takes part in creates [default: all that are installed]
+    /// Systems to measure in alternation; etcd only takes part in creates and failures, Nomad in failures
+    /// [default: all that are installed]
     #[arg(long, value_delimiter = ',')]
     systems: Vec<System>,
     /// Measure only Barque
@@ -83,18 +86,31 @@ impl Options {
         self.kubernetes.clone().unwrap_or_else(|| testkit::precondition::clients_folder().join("kubernetes/bin"))
     }
 
+    /// Nomad's program, where `tests/tools/install.sh bench` installs it.
+    pub fn nomad(&self) -> PathBuf {
+        testkit::precondition::clients_folder().join("nomad-1.11.3/bin/nomad")
+    }
+
     /// The builds of Barque to measure.
     pub fn builds(&self) -> Vec<System> {
         self.beside.iter().map(|_| System::Beside).chain([System::Barque]).collect()
     }
 
-    /// The systems to measure. One that is not installed is skipped with a notice, unless `--systems` names it.
+    /// The systems to measure among Barque, Kubernetes and etcd.
     pub fn systems(&self) -> Result<Vec<System>, Error> {
+        self.systems_among(&[System::Barque, System::Kubernetes, System::Etcd])
+    }
+
+    /// The systems to measure. One that is not installed is skipped with a notice, unless `--systems` names it.
+    pub fn systems_among(&self, supported: &[System]) -> Result<Vec<System>, Error> {
+        if let Some(system) = self.systems.iter().find(|system| !supported.contains(system)) {
+            return Err(Error::Aborted(format!("this benchmark does not measure {}", system.name())));
+        }
         if self.alone || self.beside.is_some() {
             return Ok(self.builds());
         }
         let mut systems = Vec::new();
-        for system in [System::Barque, System::Kubernetes, System::Etcd] {
+        for &system in supported {
             let named = self.systems.contains(&system);
             if !named && !self.systems.is_empty() {
                 continue;
@@ -122,6 +138,7 @@ impl Options {
         let on_path = |name: &str| testkit::precondition::program(name).is_none().then(|| name.to_owned());
         match system {
             System::Etcd => on_path("etcd"),
+            System::Nomad if !self.nomad().is_file() => Some(self.nomad().display().to_string()),
             System::Kubernetes => {
                 let mut programs = KUBERNETES_PROGRAMS.iter().map(|name| self.kubernetes().join(name));
                 let missing = programs.find(|path| !path.is_file()).map(|path| path.display().to_string());

@@ -7,7 +7,7 @@
 #   install.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   install.sh nextest  the test runner
 #   install.sh test     what the tests need besides: a Docker engine, clients, images
-#   install.sh bench    etcd and Kubernetes' control plane, for comparison, and a Docker engine
+#   install.sh bench    etcd, Nomad and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
 #   install.sh package  what makes packages; test-package: a Docker engine and what makes images of a new Debian
 #   install.sh test-docker  Debian testing's Docker, unpacked, a log collector, and Traefik
@@ -19,6 +19,7 @@ RUST_MIN=1.95
 RUFF_VERSION=0.17.8
 MYPY_VERSION=1.18.2
 KUBERNETES_VERSION=1.34.3
+NOMAD_VERSION=1.11.3
 TRAEFIK_VERSION=3.7.1
 CLIENTS=${BARQUE_CLIENTS:-$HOME/.cache/barque/clients}
 BIN=${BARQUE_BIN:-$HOME/.cache/barque/bin}
@@ -325,6 +326,7 @@ bench_tools() {
   local package
   for package in busybox-static etcd-server openssl time; do need_package "$package"; done
   fetch_backup_tools || say "SeaweedFS and restic could not be installed; the benchmark of backups needs them"
+  fetch_program nomad "$NOMAD_VERSION" nomad || say "Nomad $NOMAD_VERSION could not be installed; the benchmarks run without it"
   start_engine
   fetch_kubernetes || say "Kubernetes $KUBERNETES_VERSION could not be installed; the benchmarks run without it"
 }

@@ -19,7 +19,7 @@ use crate::options::{Options, System};
 use crate::{manifests, usage};
 
 /// Members of a control plane.
-const MEMBERS: usize = 3;
+pub const MEMBERS: usize = 3;
 /// Deadline for each step of a start.
 const START: Duration = Duration::from_secs(180);
 /// How long a control plane may stay busy after its load has ended.
@@ -213,6 +213,7 @@ fn free_ports() -> Result<[u16; MEMBERS], Error> {
     base::ports::for_process().map_err(Error::system("find free ports"))
 }
 
-fn write(path: &Path, text: &str) -> Result<(), Error> {
+/// Writes a file.
+pub fn write(path: &Path, text: &str) -> Result<(), Error> {
     std::fs::write(path, text).map_err(Error::system(format!("write {}", path.display())))
 }

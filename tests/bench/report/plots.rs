@@ -170,7 +170,7 @@ fn color(system: System) -> &'static str {
         System::Barque => "#2f81f7",
         System::Kubernetes => "#db6d28",
         System::Etcd => "#1f9d8a",
-        System::Beside | System::Swarm => "#a371f7",
+        System::Beside | System::Swarm | System::Nomad => "#a371f7",
     }
 }
 

@@ -67,7 +67,7 @@ fn scheduling(data: &Data) -> Vec<Target> {
         add(what, ratio(ours("plain", pods, "per_second"), theirs), AtLeast(20.0));
     }
     let growth = ratio(ours("plain", 50_000, "cpu_ms"), ours("plain", 5_000, "cpu_ms"));
-    add("CPU per pod at 50,000 pods, relative to 5,000".into(), growth, AtMost(1.3));
+    add("CPU per pod at 50,000 pods, relative to 5,000".into(), growth, AtMost(1.2));
     let decision = value(data, "decision", "plain", 5_000, System::Barque, "per_second");
     add("scheduling decisions per second on 5,000 nodes".into(), decision, AtLeast(20_000.0));
     add("one more pod among 50,000, until bound, ms".into(), ours("plain", 50_000, "pod_ms"), AtMost(20.0));
@@ -90,11 +90,13 @@ fn scale(data: &Data) -> Vec<Target> {
         ("1,000 nodes: elections meanwhile", "hold", "elections", AtMost(0.0)),
         ("1,000 nodes: API p99 meanwhile, ms", "hold", "p99", AtMost(100.0)),
         ("1,000 nodes: first write after the leader's death, s", "leader", "write_s", AtMost(1.0)),
-        ("1,000 nodes: first pod bound after it, s", "leader", "bound_s", AtMost(2.0)),
-        ("1,000 nodes: pods of 100 dead nodes ready elsewhere, s", "nodes", "ready_s", AtMost(20.0)),
+        ("1,000 nodes: first pod bound after it, s", "leader", "bound_s", AtMost(0.5)),
+        ("1,000 nodes: pods of 100 dead nodes ready elsewhere, s", "nodes", "ready_s", AtMost(15.0)),
     ];
     let mut targets: Vec<Target> =
         rows.into_iter().map(|(what, case, metric, bound)| (what.to_owned(), at(1_000, case, metric), bound)).collect();
+    let bound = at(5_000, "leader", "bound_s");
+    targets.push(("5,000 nodes: first pod bound after the leader's death, s".into(), bound, AtMost(2.0)));
     for (nodes, pods) in [(1_000, 30_000.0), (5_000, 150_000.0)] {
         let ready = value(data, "scale", "start", nodes, System::Barque, "pods");
         targets.push((format!("{} nodes: ready pods", number(nodes as f64)), ready, AtLeast(pods)));
@@ -120,9 +122,10 @@ fn scale(data: &Data) -> Vec<Target> {
 
 fn others(data: &Data) -> Vec<Target> {
     let mut targets = Vec::new();
-    for (clients, times) in [(1, 3.0), (16, 8.0), (64, 10.0), (256, 10.0)] {
+    for (clients, etcd, kubernetes) in [(1, 1.0, 3.0), (16, 1.2, 8.0), (64, 1.2, 10.0), (256, 1.2, 10.0)] {
         let rate = |system| value(data, "requests", "create", clients, system, "per_second");
-        for (system, what, least) in [(System::Etcd, "etcd's puts", 1.0), (System::Kubernetes, "kube-apiserver", times)]
+        for (system, what, least) in
+            [(System::Etcd, "etcd's puts", etcd), (System::Kubernetes, "kube-apiserver", kubernetes)]
         {
             let what = format!("creates at concurrency {clients}, relative to {what}");
             targets.push((what, ratio(rate(System::Barque), rate(system)), AtLeast(least)));
