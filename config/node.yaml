@@ -92,6 +92,10 @@ allowedUnsafeSysctls: []
 # the kubelet's default. Browser sandboxes and rootless image builders need that, or `seccompProfile: {type: Unconfined}`.
 seccompDefault: true
 
+# Whether `docker stats` works for new pods up to Docker 27, which makes them start more slowly.
+# `kubectl top` and the metrics work either way.
+dockerStats: false
+
 # Eviction of pods when the node runs short (docs/nodes.md). The signals are memory.available, nodefs.available,
 # nodefs.inodesFree, imagefs.available, imagefs.inodesFree and pid.available; amounts are quantities or percentages.
 eviction:

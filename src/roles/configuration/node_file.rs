@@ -76,6 +76,9 @@ pub struct NodeFile {
     // Left out of files that `barque up` writes: older releases refuse unknown keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seccomp_default: Option<bool>,
+    /// Whether `docker stats` works for new pods up to Docker 27, which makes them start more slowly. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub docker_stats: Option<bool>,
     /// When pods are evicted because the node runs out of memory, disk space, inodes or process ids.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eviction: Option<EvictionFile>,

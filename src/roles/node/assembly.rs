@@ -86,6 +86,7 @@ impl Node {
         options.labels = settings.labels.clone();
         options.allowed_unsafe_sysctls.clone_from(&settings.allowed_unsafe_sysctls);
         options.seccomp_default = settings.seccomp_default;
+        options.docker_stats = settings.docker_stats;
         options.eviction = settings.eviction.clone();
         options.image_cleanup = settings.image_cleanup;
         options.share = settings.share;

@@ -60,6 +60,8 @@ pub struct Options {
     pub allowed_unsafe_sysctls: Vec<String>,
     /// Whether containers that name no seccomp profile get the container engine's default one; otherwise none.
     pub seccomp_default: bool,
+    /// Whether `docker stats` must work for new pods.
+    pub docker_stats: bool,
     /// When pods are evicted.
     pub eviction: EvictionOptions,
     /// When unused images are removed.
@@ -155,6 +157,7 @@ impl Options {
             host_port_address: None,
             allowed_unsafe_sysctls: Vec::new(),
             seccomp_default: true,
+            docker_stats: false,
             eviction: EvictionOptions::default(),
             image_cleanup: ImageCleanupOptions::default(),
             gateway: None,

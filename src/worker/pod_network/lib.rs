@@ -256,6 +256,11 @@ impl PodNetwork {
         }
     }
 
+    /// Whether the node's router is still being set up.
+    pub fn is_pending(&self) -> bool {
+        matches!(*self.mode.borrow(), Mode::Pending(_))
+    }
+
     /// The address of the cluster's name server; `None` where the container engine's is used.
     pub fn name_server(&self) -> Option<Ipv4Addr> {
         match &*self.mode.borrow() {

@@ -34,6 +34,7 @@ pub fn sandbox_spec(pod: &Pod, attempt: u32, host_port_address: Option<IpAddr>) 
         dns: dns_config(pod),
         // With dots: not every engine takes the form with slashes.
         sysctls: sysctls.map(|it| (it.name.replace('/', "."), it.value.clone())).collect(),
+        needs_engine_stats: false,
         shutdown_delay_seconds: (spec.share_process_namespace == Some(true)).then(|| view::grace_seconds(pod)),
         labels: BTreeMap::new(),
         spec_hash: String::new(),

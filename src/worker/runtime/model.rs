@@ -247,6 +247,9 @@ pub struct SandboxSpec {
     /// process namespace, whose processes are killed when it exits.
     #[serde(default)]
     pub shutdown_delay_seconds: Option<i64>,
+    /// Whether the engine's own statistics must cover its containers, even if it then starts more slowly.
+    #[serde(default)]
+    pub needs_engine_stats: bool,
     /// Labels beside ours; keys must not start with `io.barque.`.
     pub labels: BTreeMap<String, String>,
     /// The hash to recognize a changed specification by.

@@ -49,7 +49,7 @@ pub use local::{ARCHIVE_PREFIX, Scratch};
 pub use locations::{Backing, Location, locations};
 pub use memory_folders::MemoryFolders;
 pub use payload::is_refreshed;
-pub use pod_files::{managed_file, read_termination_message, termination_message_file};
+pub use pod_files::{managed_file, managed_file_path, read_termination_message, termination_message_file};
 pub use pod_folders::PodFolders;
 pub use receive::receive;
 pub use replicas::{ReplicaHost, stop_replicas};

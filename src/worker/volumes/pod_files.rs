@@ -17,7 +17,7 @@ const TERMINATION_MESSAGES: &str = "words";
 /// Writes a pod's file for the path `inside` its containers, and returns its path on the node. Running containers have
 /// it mounted, so it is written in place, and only when it changes: a full disk then takes nothing away.
 pub fn managed_file(folder: &PodFolders, uid: &str, inside: &str, content: &str) -> io::Result<PathBuf> {
-    let path = folder.pod_dir(uid).join(inside.trim_start_matches('/'));
+    let path = managed_file_path(folder, uid, inside);
     if let Some(parent) = path.parent() {
         create_public_folder(parent)?;
     }
@@ -26,6 +26,11 @@ pub fn managed_file(folder: &PodFolders, uid: &str, inside: &str, content: &str)
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644))?;
     }
     Ok(path)
+}
+
+/// Where [`managed_file`] writes.
+pub fn managed_file_path(folder: &PodFolders, uid: &str, inside: &str) -> PathBuf {
+    folder.pod_dir(uid).join(inside.trim_start_matches('/'))
 }
 
 /// Creates the file for a container's termination message, and returns its path.

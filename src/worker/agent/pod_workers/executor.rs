@@ -209,6 +209,7 @@ impl Executor {
             Ok(spec) => spec,
             Err(error) => return failed(error.0),
         };
+        spec.needs_engine_stats = self.context.options.docker_stats;
         spec.handler = match handler {
             Ok(handler) => handler,
             Err(reason) => return failed(reason),

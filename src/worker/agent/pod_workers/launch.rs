@@ -67,6 +67,8 @@ impl Launch<'_> {
         let known = routed.then(|| context.network.view()).flatten().unwrap_or_default();
         let services = service_environment(pod, known.services.values().map(|service| &**service));
         let name_server = context.network.name_server().filter(|_| routed);
+        // Until a restarted agent has its router, it does not know the name server, and the engine may have no file.
+        let keeps_resolver = context.network.is_pending();
         let mounts_subpaths = container.volume_mounts.iter().flatten().any(has_subpath)
             && context.runtime.shares_mounts().await.map_err(|error| error.to_string())?;
         let (folder, kubelet_dir) = (context.data_folder.pods.clone(), context.options.kubelet_dir.clone());
@@ -80,9 +82,10 @@ impl Launch<'_> {
             let variables: BTreeMap<String, String> =
                 env.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
             let files =
-                managed_files(&folder, pod, container, attempt, &downward.addresses, name_server).map_err(|error| {
-                    format!("failed to write the container's hosts, resolver or termination file: {error}")
-                })?;
+                managed_files(&folder, pod, container, attempt, &downward.addresses, name_server, keeps_resolver)
+                    .map_err(|error| {
+                        format!("failed to write the container's hosts, resolver or termination file: {error}")
+                    })?;
             if selinux {
                 volumes::label_volumes(&folder, pod, container, files.iter().map(|(_, path)| path.clone()).collect())?;
             }
@@ -193,6 +196,7 @@ fn managed_files<'a>(
     attempt: u32,
     addresses: &[IpAddr],
     name_server: Option<Ipv4Addr>,
+    keeps_resolver: bool,
 ) -> io::Result<Vec<(&'a str, PathBuf)>> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let hosts = dns::hosts(pod, addresses, &fs::read_to_string(HOSTS).unwrap_or_default());
@@ -201,6 +205,9 @@ fn managed_files<'a>(
     let resolver = fs::read_to_string(dns::node_file(&resolver)).unwrap_or(resolver);
     if let Some(content) = dns::resolv_conf(pod, name_server, &resolver) {
         files.push((RESOLV_CONF, volumes::managed_file(folder, uid, RESOLV_CONF, &content)?));
+    } else if keeps_resolver {
+        let written = volumes::managed_file_path(folder, uid, RESOLV_CONF);
+        files.extend(written.exists().then_some((RESOLV_CONF, written)));
     }
     if let Some(path) = container.termination_message_path.as_deref().filter(|path| !path.is_empty()) {
         files.push((path, volumes::termination_message_file(folder, uid, &container.name, attempt)?));

@@ -394,6 +394,14 @@ pub async fn restarted_sandbox_keeps_its_address_in_a_new_network_namespace(fixt
     let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
     let id = fixture.start(fixture.spec(&sandbox, "sleep 1000")).await;
     assert_eq!(output(fixture, &id, "test -e /sys/class/net/eth0").await.1, 1, "the engine gives it no link");
+    assert_eq!(output(fixture, &id, "test \"$(hostname)\" = \"$(cat /etc/hostname)\"").await.1, 0);
+    if nix::unistd::geteuid().is_root() {
+        let inode = nix::sys::stat::stat(sandbox.namespace.as_ref().unwrap()).unwrap().st_ino;
+        assert_eq!(
+            output(fixture, &id, &format!("busybox readlink /proc/self/ns/net | busybox grep -w {inode}")).await.1,
+            0
+        );
+    }
     fixture.runtime.stop_sandbox(&sandbox.id, Duration::from_secs(30)).await.unwrap();
     fixture.runtime.start_container(&sandbox.id).await.unwrap();
     let again = fixture.runtime.list().await.unwrap().sandboxes.remove(0);
@@ -401,6 +409,24 @@ pub async fn restarted_sandbox_keeps_its_address_in_a_new_network_namespace(fixt
     assert_eq!(again.address, sandbox.address);
     let crate::State::Running { started } = again.state else { panic!("{again:?}") };
     assert!(fixture.find(&id).await.unwrap().created < started, "the container is in the former namespace");
+}
+
+pub async fn memory_limit_below_the_usage_is_refused_with_and_without_engine_stats(fixture: &Fixture) {
+    for (name, needs_engine_stats) in [("quick", false), ("measured", true)] {
+        let spec = SandboxSpec { address: Some(CHOSEN), needs_engine_stats, ..sandbox_spec(name) };
+        let sandbox = fixture.runtime.run_sandbox(spec).await.unwrap();
+        let limit = |mib: i64| Resources { memory_limit_bytes: Some(mib << 20), ..Resources::default() };
+        let id = fixture.start(ContainerSpec { resources: limit(100), ..fixture.spec(&sandbox, "sleep 1000") }).await;
+        assert_eq!(output(fixture, &id, "busybox dd if=/dev/zero of=/dev/shm/data bs=1M count=20").await.1, 0);
+        let refusal = fixture.runtime.resize_container(&id, limit(10)).await.unwrap_err();
+        assert!(refusal.to_string().contains("below current usage"), "{name}: {refusal}");
+        fixture.runtime.resize_container(&id, limit(50)).await.unwrap();
+        if needs_engine_stats {
+            let mut stats = std::process::Command::new("docker");
+            let shown = stats.args(["stats", "--no-stream", "--format", "{{.MemUsage}}", &id]).output().unwrap();
+            assert!(shown.stdout.ends_with(b"/ 50MiB\n"), "{shown:?}");
+        }
+    }
 }
 
 /// A folder whose mounts are shared, as all are under systemd.

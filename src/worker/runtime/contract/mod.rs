@@ -93,6 +93,7 @@ mod real {
         followed_log_includes_a_last_line_that_lacks_a_newline,
         very_large_and_very_small_cpu_limits_are_accepted,
         pod_mtu_matches_the_host,
+        memory_limit_below_the_usage_is_refused_with_and_without_engine_stats,
         a_port_forward_reaches_the_pods_own_loopback_address,
         restarted_sandbox_keeps_its_address_in_a_new_network_namespace,
     );

@@ -86,10 +86,25 @@ fn warn_once(cgroup: &Path, error: &io::Error) {
 /// The directory in `/proc` and the cgroup of a running container's main process. `None` if its PID means another
 /// process here, as when the agent has its own PID namespace.
 pub(super) async fn main_process(inspected: &ContainerInspectResponse) -> Option<(PathBuf, PathBuf)> {
-    let pid = inspected.state.as_ref()?.pid.filter(|pid| *pid > 0)?;
+    process_of(inspected.id.as_deref()?, inspected.state.as_ref()?.pid?.try_into().ok()?).await
+}
+
+/// The same for the container `id`, whose main process has this PID.
+pub(super) async fn process_of(id: &str, pid: u32) -> Option<(PathBuf, PathBuf)> {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let cgroups = fs::read_to_string(process.join("cgroup")).await.ok()?;
-    Some((process, cgroup_of(&cgroups, inspected.id.as_deref()?)?))
+    Some((process, cgroup_of(&cgroups, id)?))
+}
+
+/// The bytes of memory that a running container takes; `None` if its cgroup is out of reach.
+pub(super) async fn memory_used(inspected: &ContainerInspectResponse) -> Option<u64> {
+    let (_, cgroup) = main_process(inspected).await?;
+    let in_v1 = Path::new(ROOT).join("memory").join(cgroup.strip_prefix(ROOT).ok()?).join("memory.usage_in_bytes");
+    let text = match fs::read_to_string(cgroup.join("memory.current")).await {
+        Ok(text) => text,
+        Err(_) => fs::read_to_string(in_v1).await.ok()?,
+    };
+    text.trim().parse().ok()
 }
 
 /// A container's cgroup, from `/proc/PID/cgroup` of one of its processes, which may have moved to a child cgroup.

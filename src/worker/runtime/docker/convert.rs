@@ -342,7 +342,8 @@ pub(super) fn namespace(inspected: &ContainerInspectResponse) -> Option<PathBuf>
     let state = inspected.state.as_ref().filter(|state| state.running == Some(true))?;
     let named = inspected.network_settings.as_ref().and_then(|settings| settings.sandbox_key.clone());
     let of_process = || state.pid.filter(|pid| *pid > 0).map(|pid| format!("/proc/{pid}/ns/net"));
-    named.filter(|path| !path.is_empty()).or_else(of_process).map(PathBuf::from)
+    let named = named.filter(|path| !path.is_empty()).map(PathBuf::from);
+    named.or_else(|| super::network_hook::namespace(inspected)).or_else(|| of_process().map(PathBuf::from))
 }
 
 fn state(state: &ContainerState) -> State {

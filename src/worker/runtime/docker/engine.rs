@@ -51,6 +51,8 @@ struct Shared {
     pods_cgroup: Mutex<Option<(Driver, PodsLimits, PodsCgroup)>>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
+    // Whether the namespace of a sandbox without the network hook was out of reach, as from another PID namespace.
+    needs_network_hook: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -240,6 +242,10 @@ impl Docker {
 
     pub(super) fn parent_cgroup(&self) -> MutexGuard<'_, Option<(Driver, PodsLimits, PodsCgroup)>> {
         self.shared.pods_cgroup.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn needs_network_hook(&self) -> &AtomicBool {
+        &self.shared.needs_network_hook
     }
 
     pub(super) fn namespace_warned(&self) -> &AtomicBool {

@@ -18,6 +18,8 @@ pub(super) struct Detected {
     pub oom_group: OomGroup,
     /// Whether images are stored in containerd.
     pub has_containerd_store: bool,
+    /// See `network_hook`.
+    pub has_network_hook: bool,
     pub cgroup_driver: Option<cgroup_driver::Driver>,
 }
 
@@ -36,6 +38,7 @@ pub(super) async fn detect(info: &SystemInfo, api: (u32, u32)) -> Detected {
         features: features(info, swaps.lines().count() > 1),
         oom_group,
         has_containerd_store: super::image_store::is_containerd(info.driver_status.as_deref().unwrap_or_default()),
+        has_network_hook: api < super::network_hook::API_WITHOUT_HOOK,
         cgroup_driver: cgroup_driver::Driver::of(info),
     }
 }

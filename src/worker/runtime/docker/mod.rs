@@ -21,6 +21,7 @@ mod image_store;
 mod images;
 mod metrics;
 mod network;
+mod network_hook;
 mod oom;
 mod open_files;
 mod pods;

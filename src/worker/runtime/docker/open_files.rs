@@ -3,8 +3,8 @@
 //! The engine's API does not show its default, but the pod's sandbox runs with it. No container gets more than that hard
 //! limit, so an engine without CAP_SYS_RESOURCE can grant it, and `default-ulimits` keeps working.
 
-use super::cgroups::main_process;
-use bollard::models::{ContainerInspectResponse, ResourcesUlimits};
+use super::cgroups::process_of;
+use bollard::models::ResourcesUlimits;
 
 /// systemd's soft limit, which containers inherit since Docker 29. Too low for most servers.
 const SOFT_DEFAULT: i64 = 1024;
@@ -15,8 +15,8 @@ const LIMIT_MAX: i64 = 1 << 20;
 const INFINITE: i64 = 1 << 29;
 
 /// The `nofile` limit for a container in this sandbox; `None` for the engine's default.
-pub(super) async fn limit(sandbox: &ContainerInspectResponse) -> Option<ResourcesUlimits> {
-    let (process, _) = main_process(sandbox).await?;
+pub(super) async fn limit(sandbox: &str, pid: Option<u32>) -> Option<ResourcesUlimits> {
+    let (process, _) = process_of(sandbox, pid?).await?;
     let limit = choose(&tokio::fs::read_to_string(process.join("limits")).await.ok()?)?;
     Some(ResourcesUlimits { name: Some("nofile".to_owned()), soft: Some(limit), hard: Some(limit) })
 }

@@ -3,13 +3,15 @@
 use super::cgroups::{self, OomGroup};
 use super::convert::{self, Item, label_filter};
 use super::engine::Docker;
-use super::{errors, image_store, open_files};
-use crate::labels::{CLUSTER, HANDLER, Labels, NODE, POD_UID, SANDBOX_ID};
+use super::{errors, image_store, network_hook, open_files};
+use crate::labels::{CLUSTER, Labels, NODE, POD_UID, SANDBOX_ID};
 use crate::limits::{
     CREATE_DEADLINE, INSPECT_CACHE_LIFE, INSPECT_PARALLEL, LIST_DEADLINE, QUERY_DEADLINE, REMOVE_DEADLINE,
     START_DEADLINE, STOP_MARGIN,
 };
-use crate::{Container, ContainerSpec, Error, Exit, Listing, Location, Resources, Result, Sandbox, SandboxSpec, State};
+use crate::{
+    Container, ContainerSpec, Error, Exit, Handler, Listing, Location, Resources, Result, Sandbox, SandboxSpec, State,
+};
 use bollard::models::{ContainerCreateBody, ContainerSummary};
 use bollard::query_parameters::{
     CreateContainerOptions, InspectContainerOptions, KillContainerOptions, ListContainersOptions,
@@ -19,6 +21,7 @@ use futures::stream::{self, StreamExt};
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -197,12 +200,32 @@ impl Docker {
         }
     }
 
+    /// Starts a sandbox, without the network hook where that works.
     async fn start_pod(&self, spec: &SandboxSpec) -> Result<Sandbox> {
+        let may_skip = spec.address.is_some()
+            && spec.handler.is_none()
+            && !spec.needs_engine_stats
+            && !self.needs_network_hook().load(Ordering::Relaxed);
+        if may_skip && self.detected().await?.has_network_hook {
+            let sandbox = Box::pin(self.start_sandbox(spec, true)).await?;
+            let Some(namespace) = &sandbox.namespace else { return Ok(sandbox) };
+            let Err(error) = tokio::fs::metadata(namespace).await else { return Ok(sandbox) };
+            warn!(%error, "failed to open the network namespace of a sandbox's process, so pods will start more slowly");
+            self.needs_network_hook().store(true, Ordering::Relaxed);
+            self.remove(&sandbox.id).await?;
+        }
+        Box::pin(self.start_sandbox(spec, false)).await
+    }
+
+    async fn start_sandbox(&self, spec: &SandboxSpec, skips_network_hook: bool) -> Result<Sandbox> {
         let oom_score_adj = self.lowers_oom_score().then_some(SANDBOX_OOM_SCORE_ADJ);
         let image = self.sandbox_image().await?;
         let elsewhere = spec.host_network || spec.address.is_some();
         let network = if elsewhere { None } else { Some(self.network().await?.id) };
-        let (name, body) = convert::sandbox_body(&self.scope, spec, &image, network.as_deref(), oom_score_adj)?;
+        let (name, mut body) = convert::sandbox_body(&self.scope, spec, &image, network.as_deref(), oom_score_adj)?;
+        if skips_network_hook {
+            network_hook::skip(&mut body, &spec.pod.uid);
+        }
         let id = self.create_named(name, body).await?;
         if let Err(error) = self.start(&id).await {
             if let Err(left) = self.remove(&id).await {
@@ -228,12 +251,26 @@ impl Docker {
         }
         let (name, mut body) = convert::container_body(&self.scope, &spec)?;
         let host = body.host_config.get_or_insert_default();
-        let sandbox = Box::new(self.inspect(&spec.sandbox_id).await?);
-        host.ulimits = open_files::limit(&sandbox).await.map(|limit| vec![limit]);
-        host.runtime = sandbox.config.and_then(|config| config.labels?.remove(HANDLER));
+        let (handler, pid) = self.handler_and_pid(&spec.sandbox_id).await?;
+        host.ulimits = open_files::limit(&spec.sandbox_id, pid).await.map(|limit| vec![limit]);
+        host.runtime = handler.is_requested.then_some(handler.name);
         host.annotations =
             self.detected().await?.oom_group.annotations(spec.security.privileged, host.memory.is_some());
         self.create_named(name, body).await
+    }
+
+    /// The runtime handler and the process of a sandbox, as of its last inspection.
+    async fn handler_and_pid(&self, id: &str) -> Result<(Handler, Option<u32>)> {
+        let cached = || match self.cache().get(id)? {
+            CachedItem { item: Some(Item::Sandbox(sandbox)), location: Some(location), .. } => {
+                Some((sandbox.handler.clone(), location.pid))
+            }
+            _ => None,
+        };
+        if cached().is_none() {
+            Box::pin(self.inspect_item(id)).await?;
+        }
+        cached().ok_or_else(|| Error::not_found(id))
     }
 
     async fn create_named(&self, name: String, mut body: ContainerCreateBody) -> Result<String> {
@@ -305,15 +342,18 @@ impl Docker {
 
     pub(super) async fn resize(&self, id: &str, resources: Resources) -> Result<()> {
         self.check_owned(id).await?;
+        let inspected = Box::new(self.inspect(id).await?);
         if let Some(limit) = resources.memory_limit_bytes.and_then(|bytes| u64::try_from(bytes).ok()) {
             // Some kernels would end the container's programs rather than refuse.
-            let used = self.memory_used(id).await?;
+            let used = match cgroups::memory_used(&inspected).await {
+                Some(used) => used,
+                None => self.memory_used(id).await?,
+            };
             if used > limit {
                 let reason = format!("attempting to set memory limit ({limit}) below current usage ({used})");
                 return Err(Error::invalid(reason));
             }
         }
-        let inspected = self.inspect(id).await?;
         let in_nanos = inspected.host_config.and_then(|host| host.nano_cpus).is_some_and(|nanos| nanos > 0);
         let body = convert::update_body(&resources, in_nanos);
         let call = |client: bollard::Docker| async move { client.update_container(id, body).await };
@@ -322,7 +362,7 @@ impl Docker {
         outcome.map(drop)
     }
 
-    /// Bytes of memory that a container takes; 0 for one that does not run.
+    /// Bytes of memory that a container takes by the engine's statistics; 0 for one that does not run.
     async fn memory_used(&self, id: &str) -> Result<u64> {
         let options = StatsOptions { stream: false, one_shot: true };
         let call = |client: bollard::Docker| async move {
