@@ -160,7 +160,7 @@ fn add_login_servers<'a>(
     }
     let has_all = |user: &Value| {
         let args = &user["user"]["exec"]["args"];
-        args[1] == all && args[3] == ca_hash
+        [all.as_str(), ca_hash].iter().all(|wanted| args.as_array().into_iter().flatten().any(|it| it == wanted))
     };
     let mut candidates =
         text.match_indices(servers).map(|(at, _)| [&text[..at], &all, &text[at + servers.len()..]].concat());

@@ -160,7 +160,7 @@ mod tests {
         };
         let data = Data::from([
             creates(System::Barque, 3_000.0),
-            creates(System::Etcd, 3_000.0),
+            creates(System::Etcd, 2_500.0),
             creates(System::Kubernetes, 400.0),
         ]);
         let text = render(&data);
@@ -168,7 +168,7 @@ mod tests {
             let line = text.lines().find(|line| line.contains(what)).unwrap();
             line.split('|').map(str::trim).skip(2).take(3).collect::<Vec<_>>()
         };
-        assert_eq!(cells("16, relative to etcd"), ["1", "at least 1", "met"]);
+        assert_eq!(cells("16, relative to etcd"), ["1.2", "at least 1.2", "met"]);
         assert_eq!(cells("16, relative to kube-apiserver"), ["7.5", "at least 8", "**missed**"]);
         assert_eq!(cells("relative to Swarm"), ["", "at most 1", "not measured"]);
         assert_eq!([0.0, 1.0].map(|count| verdict(Some(count), AtMost(0.0))), ["met", "**missed**"]);

@@ -63,12 +63,12 @@ impl Launch<'_> {
         }
         let files_lock = self.lock_and_update_files().await?;
         let on_host = view::spec(pod).host_network == Some(true);
+        // Until a restarted agent has its router, it does not know the name server, and the engine may have no file.
+        let keeps_resolver = context.network.is_pending();
         let routed = context.network.serves(on_host, self.downward.addresses.first().copied());
         let known = routed.then(|| context.network.view()).flatten().unwrap_or_default();
         let services = service_environment(pod, known.services.values().map(|service| &**service));
         let name_server = context.network.name_server().filter(|_| routed);
-        // Until a restarted agent has its router, it does not know the name server, and the engine may have no file.
-        let keeps_resolver = context.network.is_pending();
         let mounts_subpaths = container.volume_mounts.iter().flatten().any(has_subpath)
             && context.runtime.shares_mounts().await.map_err(|error| error.to_string())?;
         let (folder, kubelet_dir) = (context.data_folder.pods.clone(), context.options.kubelet_dir.clone());
