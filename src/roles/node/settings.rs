@@ -159,6 +159,7 @@ impl Settings {
                 "criticalGraceSeconds": self.shutdown.critical_grace_seconds,
             },
             "seccompDefault": self.seccomp_default,
+            "dockerStats": self.docker_stats,
             "eviction": {
                 "podGraceSecondsMax": self.eviction.pod_grace_max.as_secs(),
                 "transitionSeconds": self.eviction.transition.as_secs(),
