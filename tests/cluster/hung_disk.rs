@@ -23,6 +23,8 @@ fn hung_disk_fails_the_probes_until_it_responds_again() {
         until(&format!("{wanted} from {path}"), || caller.get(path).filter(|(code, _)| *code == wanted)).1
     };
     probe("/livez", 200);
+    // A write first confirms its credential with a read index, which a hung disk can block. This write does it in time.
+    assert!(caller.create("before", 10));
 
     disk.trouble(Trouble::SlowSync(Duration::MAX));
     assert!(!caller.create("while-it-hangs", 10));

@@ -64,6 +64,8 @@ fn sample(kind: &Kind) -> Value {
         // The newer group wants to know who reports.
         ("events.k8s.io", "Event") => json!({"eventTime": "2026-07-24T08:00:00.000000Z", "action": "a",
             "reportingController": "example.com/c", "reportingInstance": "i"}),
+        // The sample CRD registers the sample's group, and its APIService is removed only a moment after it.
+        (_, "APIService") => json!({"metadata": {"name": "v1.example.org"}, "spec": {"group": "example.org"}}),
         // That of the sample is a request in name only.
         (_, "CertificateSigningRequest") => {
             let key = KeyRequest::generate("a").expect("a key");
