@@ -23,20 +23,24 @@ fn hung_disk_fails_the_probes_until_it_responds_again() {
         until(&format!("{wanted} from {path}"), || caller.get(path).filter(|(code, _)| *code == wanted)).1
     };
     probe("/livez", 200);
-    // A write first confirms its credential with a read index, which a hung disk can block. This write does it in time.
-    assert!(caller.create("before", 10));
+    // Returns whether the write that was sent during the hang is applied after it.
+    let hang = |name: &str| {
+        assert!(caller.create(&format!("before-{name}"), 10));
+        disk.trouble(Trouble::SlowSync(Duration::MAX));
+        assert!(!caller.create(name, 10));
+        for path in ["/readyz", "/livez"] {
+            let reasons = probe(path, 503);
+            assert!(reasons.contains("a write to this master's disk has not completed"), "{path}: {reasons}");
+        }
+        assert!(probe("/barque/v1/status", 200).contains("\"disk_stall_ms\":"));
 
-    disk.trouble(Trouble::SlowSync(Duration::MAX));
-    assert!(!caller.create("while-it-hangs", 10));
-    for path in ["/readyz", "/livez"] {
-        let reasons = probe(path, 503);
-        assert!(reasons.contains("a write to this master's disk has not completed"), "{path}: {reasons}");
-    }
-    assert!(probe("/barque/v1/status", 200).contains("\"disk_stall_ms\":"));
-
-    disk.trouble(Trouble::None);
-    probe("/livez", 200);
-    probe("/readyz", 200);
-    until("a write", || caller.replace("while-it-hangs", "changed").filter(|(code, _)| *code == 200));
+        disk.trouble(Trouble::None);
+        probe("/livez", 200);
+        probe("/readyz", 200);
+        until("a write", || caller.replace(&format!("before-{name}"), "changed").filter(|(code, _)| *code == 200));
+        until("an answer", || caller.replace(name, "changed").filter(|(code, _)| *code < 500)).0 == 200
+    };
+    // A write that needs a read index for its credential never reaches the log if a controller's write hangs first.
+    assert!(["first", "second", "third"].into_iter().any(hang), "no write was applied after its disk recovered");
     running.stop();
 }

@@ -34,13 +34,15 @@ pub type Outcome = Option<Result<(), String>>;
 
 /// Tries each kind, and gives its name with an outcome for each of [`VERBS`].
 pub async fn tried(masters: &Masters) -> Vec<(String, Vec<Outcome>)> {
-    // The samples lie in this namespace.
-    let at = masters.follower().within("n");
-    at.post("/api/v1/namespaces", &json!({"metadata": {"name": "n"}})).await.expect(201);
-    at.until("the account", &at.of("v1", "serviceaccounts/default"), |_| true).await;
     let mut rows = Vec::new();
-    for kind in kind::all() {
-        let sample = sample(kind);
+    for (number, kind) in kind::all().iter().enumerate() {
+        // Controllers derive objects with the same name and labels from a sample, and delete them only after it.
+        let namespace = format!("kind-{number}");
+        let (at, sample) = (masters.follower().within(&namespace), sample(kind, &namespace));
+        if kind.namespaced {
+            at.post("/api/v1/namespaces", &json!({"metadata": {"name": namespace}})).await.expect(201);
+            at.until("the account", &at.of("v1", "serviceaccounts/default"), |_| true).await;
+        }
         let collection = if kind.namespaced {
             at.of(&kind.api_version(), &kind.plural)
         } else {
@@ -51,12 +53,17 @@ pub async fn tried(masters: &Masters) -> Vec<(String, Vec<Outcome>)> {
     rows
 }
 
-/// The sample of a kind in the version that is asked for, free to go at once.
-fn sample(kind: &Kind) -> Value {
+/// The sample of a kind in the requested version and namespace, without finalizers.
+fn sample(kind: &Kind, namespace: &str) -> Value {
     let stored = kind.stored();
     let named = |sample: &Value| sample["apiVersion"] == stored.api_version() && sample["kind"] == *stored.kind;
     let mut sample = samples::samples().into_iter().find(named).unwrap_or_else(|| panic!("no sample of {kind:?}"));
     sample["metadata"].as_object_mut().expect("metadata").remove("finalizers");
+    for path in ["/metadata/namespace", "/involvedObject/namespace"] {
+        if let Some(field) = sample.pointer_mut(path) {
+            *field = json!(namespace);
+        }
+    }
     kind.from_stored(&mut sample);
     let more = match (&*kind.group, &*kind.kind) {
         // Nothing runs on the node that the sample names.
@@ -107,13 +114,17 @@ async fn all_verbs(at: &Door, kind: &Kind, collection: &str, sample: &Value) -> 
         Err("no event".into())
     }));
 
-    let mut whole = at.get(&path).await.value();
-    whole["metadata"]["labels"]["by"] = json!("update");
-    // A controller may have written meanwhile; what is asked here is not about that.
-    if let Some(metadata) = whole["metadata"].as_object_mut().filter(|_| !kind.requires_resource_version()) {
-        metadata.remove("resourceVersion");
-    }
-    outcomes.push(Some(written(at.put(&path, &whole).await, "update")));
+    // A controller may write between the read and the update.
+    let updated = until(&format!("an update of {path} without a conflict"), async || {
+        let mut whole = at.get(&path).await.value();
+        whole["metadata"]["labels"]["by"] = json!("update");
+        if let Some(metadata) = whole["metadata"].as_object_mut().filter(|_| !kind.requires_resource_version()) {
+            metadata.remove("resourceVersion");
+        }
+        Some(at.put(&path, &whole).await).filter(|answer| answer.code != 409 || !kind.requires_resource_version())
+    })
+    .await;
+    outcomes.push(Some(written(updated, "update")));
     let operation = json!([{"op": "add", "path": "/metadata/labels/by", "value": "json"}]);
     outcomes.push(Some(written(at.patch("json", &path, &operation).await, "json")));
     outcomes.push(Some(written(at.patch("merge", &path, &label("merge")).await, "merge")));
