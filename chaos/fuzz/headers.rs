@@ -52,7 +52,7 @@ pub fn headers(data: &[u8]) {
     relocated(&headers);
     let _ = (decoders::becomes(&headers), decoders::encoding(&headers));
     let addresses = decoders::addresses(&headers, CONNECTED);
-    assert_eq!(addresses.last(), Some(&CONNECTED.to_string()), "whatever others say, who is connected is named last");
+    assert_eq!(addresses.last(), Some(&CONNECTED), "whatever others say, who is connected is named last");
     let passed = decoders::passed(&headers);
     assert!(!name_somebody(&passed) && !passed.contains_key(AUTHORIZATION), "{passed:?}");
     if let Ok(wanted) = decoders::impersonated(&mut headers) {

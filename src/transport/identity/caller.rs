@@ -3,7 +3,6 @@
 use crate::{Error, names};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// An identity as Kubernetes describes it (`UserInfo`).
@@ -20,6 +19,17 @@ pub struct Caller {
     /// Further attributes from the authenticator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extra: BTreeMap<String, Vec<String>>,
+}
+
+/// Serializes as `UserInfo` of `authentication.k8s.io/v1`.
+#[derive(Debug, Serialize)]
+pub struct UserInfo<'a> {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    extra: &'a BTreeMap<String, Vec<String>>,
+    groups: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uid: Option<&'a str>,
+    username: &'a str,
 }
 
 impl Caller {
@@ -43,15 +53,8 @@ impl Caller {
     }
 
     /// The caller as `UserInfo` of the API has it.
-    pub fn user_info(&self) -> Value {
-        let mut info = json!({"username": self.user, "groups": self.groups});
-        if let Some(uid) = &self.uid {
-            info["uid"] = json!(uid);
-        }
-        if !self.extra.is_empty() {
-            info["extra"] = json!(self.extra);
-        }
-        info
+    pub fn user_info(&self) -> UserInfo<'_> {
+        UserInfo { extra: &self.extra, groups: &self.groups, uid: self.uid.as_deref(), username: &self.user }
     }
 
     /// The identity in a certificate that TLS has already verified: the common name is the user, the

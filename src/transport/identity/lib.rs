@@ -39,7 +39,7 @@ mod verify;
 pub use authority::Authority;
 pub use bootstrap::BootstrapToken;
 pub use ca_bundle::CaBundle;
-pub use caller::Caller;
+pub use caller::{Caller, UserInfo};
 pub use credential::{Credential, KeyRequest};
 pub use data_keys::DataKeys;
 pub use epoch::Epoch;

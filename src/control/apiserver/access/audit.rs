@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::attributes::{Attributes, Decision};
-use crate::audit::{Exchange, Level, Log, Record, RequestAuditConfig, Stage};
+use crate::audit::{Exchange, Level, Log, ObjectRef, Record, RequestAuditConfig, ResponseStatus, Stage};
 use crate::http::body::{self, Encoding, Incoming};
 use crate::http::reply::{self, Body, Response};
 use crate::http::yaml;
@@ -47,47 +47,16 @@ pub struct AuditContext {
 struct Known {
     record: Record,
     exchange: Exchange,
-    /// Added to the record only for an event: most reads have none.
-    caller: Option<Caller>,
-    requested: Requested,
+    /// The path, which policies match if the record has no object.
+    path: String,
+    /// Whether another server answers.
+    proxied: bool,
     /// How much is logged; decided at the first stage.
     treatment: Option<RequestAuditConfig>,
     /// Whether the body decoded as an object of the kind in the path.
     decoded: bool,
     /// Whether the last stage has been written.
     ended: bool,
-}
-
-/// The attributes of a request, as the policy sees them.
-#[derive(Default)]
-struct Requested {
-    verb: String,
-    path: String,
-    /// Group, resource, subresource, namespace, name; none for a path that is no resource.
-    object: Option<[String; 5]>,
-    /// Whether another server answers.
-    proxied: bool,
-}
-
-impl Requested {
-    /// Whether the response holds objects of the API. Others are never logged: the response to a join holds keys.
-    fn has_objects(&self) -> bool {
-        !self.proxied
-            && self
-                .object
-                .as_ref()
-                .is_some_and(|[_, _, subresource, ..]| !matches!(subresource.as_str(), "proxy" | "log"))
-    }
-
-    fn attributes(&self) -> rbac::Attributes<'_> {
-        let target = match &self.object {
-            Some([group, resource, subresource, namespace, name]) => {
-                Target::Resource { group, resource, subresource, namespace, name }
-            }
-            None => Target::Path(&self.path),
-        };
-        rbac::Attributes { verb: &self.verb, target }
-    }
 }
 
 impl AuditContext {
@@ -118,14 +87,14 @@ impl AuditContext {
     /// Sets the user.
     pub fn set_user(&self, caller: &Caller) {
         if self.log.is_some() {
-            self.known().caller = Some(caller.clone());
+            self.known().record.user = Some(caller.clone());
         }
     }
 
     /// Sets the user whom the caller impersonates.
     pub fn set_impersonated_user(&self, caller: &Caller) {
         if self.log.is_some() {
-            self.known().record.impersonated = caller.user_info();
+            self.known().record.impersonated = Some(caller.clone());
         }
     }
 
@@ -136,37 +105,21 @@ impl AuditContext {
         }
         let mut known = self.known();
         wanted.verb.clone_into(&mut known.record.verb);
-        wanted.verb.clone_into(&mut known.requested.verb);
-        match wanted.target {
-            Target::Path(path) => {
-                path.clone_into(&mut known.requested.path);
-                (known.requested.object, known.record.object) = (None, Value::Null);
-            }
-            Target::Resource { group, resource, subresource, namespace, name } => {
-                known.requested.object = Some([group, resource, subresource, namespace, name].map(str::to_owned));
-                let mut object = json!({ "resource": resource, "apiVersion": version });
-                for (key, text) in
-                    [("apiGroup", group), ("subresource", subresource), ("namespace", namespace), ("name", name)]
-                {
-                    if !text.is_empty() {
-                        object[key] = json!(text);
-                    }
-                }
-                known.record.object = object;
-            }
+        known.record.object = ObjectRef::new(&wanted.target, version);
+        if let Target::Path(path) = wanted.target {
+            path.clone_into(&mut known.path);
         }
     }
 
     /// Marks the request as answered by another server: that response is not logged.
     pub fn set_proxied(&self) {
-        self.known().requested.proxied = true;
+        self.known().proxied = true;
     }
 
     /// Sets the name of an object that is being created.
     pub fn set_name(&self, name: &str) {
-        let mut known = self.known();
-        if known.record.object.is_object() && known.record.object["name"].is_null() {
-            known.record.object["name"] = json!(name);
+        if let Some(object) = self.known().record.object.as_mut().filter(|object| object.name.is_empty()) {
+            name.clone_into(&mut object.name);
         }
     }
 
@@ -196,14 +149,13 @@ impl AuditContext {
         let Some(log) = &self.log else { return Ok(()) };
         let (line, writes) = {
             let mut known = self.known();
-            let treatment = known.treat(log).clone();
+            let treatment = known.treat(log);
             if treatment.level == Level::None {
                 return Ok(());
             }
             let writes = !matches!(known.record.verb.as_str(), "get" | "list" | "watch" | "head");
             let line = treatment.includes(Stage::RequestReceived).then(|| {
                 let received = known.record.received;
-                known.add_user();
                 known.record.line(Stage::RequestReceived, received, &treatment, &Exchange::default())
             });
             (line, writes)
@@ -241,7 +193,7 @@ impl AuditContext {
     pub fn record_error(&self, status: &Status) {
         if self.log.is_some() {
             let mut known = self.known();
-            known.exchange.status = status.to_value();
+            known.exchange.status = Some(ResponseStatus::Object(status.to_value()));
             if !known.decoded && matches!(status.code, 400 | 413 | 415) {
                 known.exchange.request = Value::Null;
             }
@@ -256,7 +208,7 @@ impl AuditContext {
         }
         let Some(log) = self.log.clone() else { return response };
         let long = response.body().size_hint().exact().is_none();
-        if !long && self.takes(Level::RequestResponse) && self.known().requested.has_objects() {
+        if !long && self.takes(Level::RequestResponse) && self.known().has_objects() {
             response = self.record_response(response);
         }
         let line = self.known().respond(&log, response.status().as_u16(), long);
@@ -287,24 +239,34 @@ impl AuditContext {
 }
 
 impl Known {
-    fn treat(&mut self, log: &Log) -> &RequestAuditConfig {
-        let (name, groups) = self.caller.as_ref().map(|it| (&it.user[..], &it.groups[..])).unwrap_or_default();
-        self.treatment.get_or_insert_with(|| log.evaluate(&rbac::User { name, groups }, &self.requested.attributes()))
+    /// Whether the response holds objects of the API. Others are never logged: the response to a join holds keys.
+    fn has_objects(&self) -> bool {
+        !self.proxied && self.record.object.as_ref().is_some_and(|it| !matches!(&*it.subresource, "proxy" | "log"))
+    }
+
+    fn attributes(&self) -> rbac::Attributes<'_> {
+        let target = self.record.object.as_ref().map_or(Target::Path(&self.path), ObjectRef::target);
+        rbac::Attributes { verb: &self.record.verb, target }
+    }
+
+    fn treat(&mut self, log: &Log) -> RequestAuditConfig {
+        let (name, groups) = self.record.user.as_ref().map(|it| (&it.user[..], &it.groups[..])).unwrap_or_default();
+        let treatment =
+            self.treatment.unwrap_or_else(|| log.evaluate(&rbac::User { name, groups }, &self.attributes()));
+        *self.treatment.insert(treatment)
     }
 
     /// The event for a response that is complete, or `begun`, if there is to be one.
     fn respond(&mut self, log: &Log, code: u16, begun: bool) -> Option<Vec<u8>> {
-        let treatment = self.treat(log).clone();
+        let treatment = self.treat(log);
         if treatment.level == Level::None {
             self.ended = true;
             return None;
         }
-        if self.exchange.status.is_null() {
-            self.exchange.status = json!({"metadata": {}, "code": code});
-        }
+        self.exchange.status.get_or_insert(ResponseStatus::Code(code));
         // The message of an error may quote the body.
-        if crate::audit::is_confidential(&self.requested.attributes())
-            && let Some(status) = self.exchange.status.as_object_mut()
+        if crate::audit::is_confidential(&self.attributes())
+            && let Some(ResponseStatus::Object(Value::Object(status))) = &mut self.exchange.status
         {
             status.retain(|key, _| !matches!(key.as_str(), "message" | "details"));
         }
@@ -312,15 +274,8 @@ impl Known {
         self.line(if begun { Stage::ResponseStarted } else { Stage::ResponseComplete }, &treatment)
     }
 
-    fn line(&mut self, stage: Stage, treatment: &RequestAuditConfig) -> Option<Vec<u8>> {
-        treatment.includes(stage).then(|| {
-            self.add_user();
-            self.record.line(stage, base::clock::now(), treatment, &self.exchange)
-        })
-    }
-
-    fn add_user(&mut self) {
-        self.record.user = self.caller.as_ref().map(Caller::user_info).unwrap_or_default();
+    fn line(&self, stage: Stage, treatment: &RequestAuditConfig) -> Option<Vec<u8>> {
+        treatment.includes(stage).then(|| self.record.line(stage, base::clock::now(), treatment, &self.exchange))
     }
 }
 
@@ -332,13 +287,15 @@ impl Drop for AuditContext {
         if known.ended {
             return;
         }
-        let treatment = known.treat(log).clone();
+        let treatment = known.treat(log);
         let panicked = std::thread::panicking();
         if panicked {
-            known.exchange.status = Status::internal("the request handler failed").to_value();
-        } else if known.exchange.status.is_null() {
             known.exchange.status =
+                Some(ResponseStatus::Object(Status::internal("the request handler failed").to_value()));
+        } else if known.exchange.status.is_none() {
+            let closed =
                 json!({"metadata": {}, "code": 200, "status": "Success", "message": "Connection closed early"});
+            known.exchange.status = Some(ResponseStatus::Object(closed));
         }
         let stage = if panicked { Stage::Panic } else { Stage::ResponseComplete };
         known.line(stage, &treatment).into_iter().for_each(|line| log.enqueue(line));
@@ -373,7 +330,7 @@ impl hyper::body::Body for AuditedBody {
 
 /// The source addresses of a request, as upstream's `apimachinery/pkg/util/net/http.go` has them: those that proxies
 /// name, then that of the connection.
-pub fn addresses(headers: &HeaderMap, from: IpAddr) -> Vec<String> {
+pub fn addresses(headers: &HeaderMap, from: IpAddr) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = Vec::new();
     let named = FORWARDED.iter().flat_map(|name| headers.get_all(*name)).filter_map(|value| value.to_str().ok());
     for address in named.flat_map(|text| text.split(',')).filter_map(|one| one.trim().parse().ok()) {
@@ -384,7 +341,7 @@ pub fn addresses(headers: &HeaderMap, from: IpAddr) -> Vec<String> {
     if found.last() != Some(&from) {
         found.push(from);
     }
-    found.iter().map(IpAddr::to_string).collect()
+    found
 }
 
 /// A body as JSON; `None` for one that does not decode, which the handler refuses.

@@ -112,8 +112,8 @@ impl Authorizer {
             }
         }
         let decision = self.roles().authorize(&rbac_user(caller), &wanted.for_roles());
-        if decision.is_allowed() {
-            return Decision::Allow(decision.reason());
+        if let rbac::Decision::Allow { reason } = decision {
+            return Decision::Allow(reason);
         }
         reasons.push(decision.reason());
         reasons.retain(|reason| !reason.is_empty());

@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
+use identity::{Caller, UserInfo};
 use jiff::Timestamp;
 use objects::time;
-use serde::Serialize;
-use serde_json::Value;
+use rbac::Target;
+use serde::{Serialize, Serializer};
+use serde_json::{Map, Value};
 
 use crate::audit::{Level, RequestAuditConfig, Stage};
 
@@ -32,17 +35,51 @@ pub struct Record {
     pub uri: String,
     /// Verb, as in RBAC rules.
     pub verb: String,
-    /// The user, as `UserInfo`.
-    pub user: Value,
-    /// The impersonated user, likewise; null without impersonation.
-    pub impersonated: Value,
+    /// The user.
+    pub user: Option<Caller>,
+    /// The impersonated user.
+    pub impersonated: Option<Caller>,
     /// Addresses of the client and of proxies, that of the connection last.
-    pub source_ips: Vec<String>,
+    pub source_ips: Vec<IpAddr>,
     /// The header `User-Agent`.
     pub user_agent: String,
-    /// `objectRef`; null for paths that are no resource.
-    pub object: Value,
+    /// The object; `None` for a non-resource path.
+    pub object: Option<ObjectRef>,
     annotations: BTreeMap<String, String>,
+}
+
+/// The object or collection that a request is about.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ObjectRef {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    api_group: String,
+    api_version: String,
+    /// Empty for a collection.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    namespace: String,
+    resource: String,
+    /// Empty for the object itself.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subresource: String,
+}
+
+impl ObjectRef {
+    /// The reference to a target in this API version; `None` for a non-resource path.
+    pub fn new(target: &Target<'_>, version: &str) -> Option<Self> {
+        let Target::Resource { group, resource, subresource, namespace, name } = *target else { return None };
+        let [api_group, api_version, name, namespace, resource, subresource] =
+            [group, version, name, namespace, resource, subresource].map(str::to_owned);
+        Some(Self { api_group, api_version, name, namespace, resource, subresource })
+    }
+
+    /// The target, as policies match it.
+    pub fn target(&self) -> Target<'_> {
+        let Self { api_group: group, resource, subresource, namespace, name, .. } = self;
+        Target::Resource { group, resource, subresource, namespace, name }
+    }
 }
 
 /// The bodies of request and response.
@@ -52,8 +89,31 @@ pub struct Exchange {
     pub request: Value,
     /// The body of the response; likewise.
     pub response: Value,
-    /// `responseStatus`; null before there is one.
-    pub status: Value,
+    /// The outcome, once it is known.
+    pub status: Option<ResponseStatus>,
+}
+
+/// The outcome of a request.
+#[derive(Debug, Clone)]
+pub enum ResponseStatus {
+    /// An HTTP status code.
+    Code(u16),
+    /// A `Status` object.
+    Object(Value),
+}
+
+impl Serialize for ResponseStatus {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Status {
+            code: u16,
+            metadata: Map<String, Value>,
+        }
+        match self {
+            Self::Code(code) => Status { code: *code, metadata: Map::new() }.serialize(serializer),
+            Self::Object(status) => status.serialize(serializer),
+        }
+    }
 }
 
 impl Record {
@@ -77,12 +137,12 @@ impl Record {
             stage: staged(stage),
             request_uri: cut(&self.uri, TEXT_BYTES_MAX),
             verb: &self.verb,
-            user: &self.user,
-            impersonated_user: &self.impersonated,
+            user: self.user.as_ref().map(Caller::user_info),
+            impersonated_user: self.impersonated.as_ref().map(Caller::user_info),
             source_ips: &self.source_ips,
             user_agent: cut(&self.user_agent, TEXT_BYTES_MAX),
-            object_ref: &self.object,
-            response_status: &exchange.status,
+            object_ref: self.object.as_ref(),
+            response_status: exchange.status.as_ref(),
             request_object: body(&exchange.request, Level::Request),
             response_object: body(&exchange.response, Level::RequestResponse),
             request_received_timestamp: time::format_micro(self.received),
@@ -112,17 +172,17 @@ struct Event<'a> {
     #[serde(rename = "requestURI")]
     request_uri: &'a str,
     verb: &'a str,
-    user: &'a Value,
-    #[serde(skip_serializing_if = "is_empty")]
-    impersonated_user: &'a Value,
-    #[serde(rename = "sourceIPs", skip_serializing_if = "<[String]>::is_empty")]
-    source_ips: &'a [String],
+    user: Option<UserInfo<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    impersonated_user: Option<UserInfo<'a>>,
+    #[serde(rename = "sourceIPs", skip_serializing_if = "<[IpAddr]>::is_empty")]
+    source_ips: &'a [IpAddr],
     #[serde(skip_serializing_if = "str::is_empty")]
     user_agent: &'a str,
-    #[serde(skip_serializing_if = "is_empty")]
-    object_ref: &'a Value,
-    #[serde(skip_serializing_if = "is_empty")]
-    response_status: &'a Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object_ref: Option<&'a ObjectRef>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_status: Option<&'a ResponseStatus>,
     #[serde(skip_serializing_if = "is_empty")]
     request_object: Cow<'a, Value>,
     #[serde(skip_serializing_if = "is_empty")]
@@ -200,7 +260,7 @@ fn cut(text: &str, bytes_max: usize) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use rbac::{Attributes, Target, User};
+    use rbac::{Attributes, User};
     use serde_json::json;
 
     use super::*;
@@ -224,7 +284,12 @@ mod tests {
             id: "i".into(),
             uri: "/a\n?b".into(),
             verb: "get".into(),
-            user: json!({"username": "u"}),
+            user: Some(Caller { user: "u".into(), groups: vec!["g".into()], ..Caller::anonymous() }),
+            source_ips: vec![IpAddr::from([10, 0, 0, 1])],
+            object: ObjectRef::new(
+                &Target::Resource { group: "", resource: "pods", subresource: "", namespace: "n", name: "" },
+                "v1",
+            ),
             ..Record::default()
         };
         record.annotate("k", "first".into());
@@ -232,11 +297,13 @@ mod tests {
         let object =
             json!({"metadata": {"name": "n", "managedFields": [1]}, "items": [{"metadata": {"managedFields": [1]}}]});
         let bare = json!({"metadata": {"name": "n"}, "items": [{"metadata": {}}]});
-        let exchange = Exchange { request: object.clone(), response: object, status: json!({"code": 200}) };
+        let exchange = Exchange { request: object.clone(), response: object, status: Some(ResponseStatus::Code(200)) };
         let found = event("Metadata", &record, &exchange);
         let wanted = json!({
             "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": "Metadata", "auditID": "i", "stage": "ResponseComplete",
-            "requestURI": "/a\n?b", "verb": "get", "user": {"username": "u"}, "responseStatus": {"code": 200}, "annotations": {"k": "first"},
+            "requestURI": "/a\n?b", "verb": "get", "user": {"username": "u", "groups": ["g"]}, "sourceIPs": ["10.0.0.1"],
+            "objectRef": {"apiVersion": "v1", "resource": "pods", "namespace": "n"},
+            "responseStatus": {"metadata": {}, "code": 200}, "annotations": {"k": "first"},
             "requestReceivedTimestamp": "1970-01-01T00:00:00.000000Z", "stageTimestamp": "1970-01-01T00:00:00.000000Z",
         });
         assert_eq!(found, wanted);

@@ -10,6 +10,6 @@ mod policy;
 mod rotating_file;
 
 pub use error::Error;
-pub use event::{Exchange, Record};
+pub use event::{Exchange, ObjectRef, Record, ResponseStatus};
 pub use log::{Log, Mode, Options};
 pub use policy::{Level, Policy, RequestAuditConfig, Stage, is_confidential};

@@ -34,6 +34,12 @@ pub enum Stage {
     Panic,
 }
 
+impl Stage {
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
 /// A list of rules. The first that matches a request applies; a request that matches none is not logged.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -83,19 +89,20 @@ struct GroupResources {
 }
 
 /// How one request is logged.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestAuditConfig {
     /// How much is logged.
     pub level: Level,
     /// Whether `managedFields` of objects are left out.
     pub omit_managed_fields: bool,
-    omit_stages: Vec<Stage>,
+    /// A set of [`Stage::bit`].
+    omit_stages: u8,
 }
 
 impl RequestAuditConfig {
     /// Whether this stage is logged.
     pub fn includes(&self, stage: Stage) -> bool {
-        self.level > Level::None && !self.omit_stages.contains(&stage)
+        self.level > Level::None && self.omit_stages & stage.bit() == 0
     }
 }
 
@@ -136,8 +143,8 @@ impl Policy {
     pub fn evaluate(&self, user: &User<'_>, wanted: &Attributes<'_>) -> RequestAuditConfig {
         let found = self.rules.iter().find(|rule| rule.fits(user, wanted));
         let level = found.map_or(Level::None, |rule| rule.level);
-        let mut omit_stages = self.omit_stages.clone();
-        omit_stages.extend(found.iter().flat_map(|rule| &rule.omit_stages));
+        let omitted = self.omit_stages.iter().chain(found.iter().flat_map(|rule| &rule.omit_stages));
+        let omit_stages = omitted.fold(0, |bits, stage| bits | stage.bit());
         let omit_managed_fields = found.and_then(|rule| rule.omit_managed_fields).unwrap_or(self.omit_managed_fields);
         // Whatever the policy says, secrets do not belong into a log.
         let level = if is_confidential(wanted) { level.min(Level::Metadata) } else { level };
