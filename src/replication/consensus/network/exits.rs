@@ -28,6 +28,9 @@ impl Evidence {
 /// Counts an incoming connection until it is dropped.
 pub struct IncomingGuard<'a>(&'a Exits, u64);
 
+/// Records the attempts to connect to a master. They are forgotten when it is dropped.
+pub struct Attempts<'a>(&'a Exits, u64);
+
 impl Exits {
     /// Records that a master has connected to this one.
     pub fn incoming(&self, id: u64) -> IncomingGuard<'_> {
@@ -35,9 +38,9 @@ impl Exits {
         IncomingGuard(self, id)
     }
 
-    /// Records the outcome of an attempt to connect again.
-    pub fn record_attempt(&self, id: u64, was_refused: bool) {
-        self.change(id, |evidence| evidence.is_refusing = was_refused);
+    /// Begins to record the attempts to connect to a master.
+    pub fn attempts(&self, id: u64) -> Attempts<'_> {
+        Attempts(self, id)
     }
 
     /// Whether the process of a master has ended.
@@ -66,5 +69,35 @@ impl Exits {
 impl Drop for IncomingGuard<'_> {
     fn drop(&mut self) {
         self.0.change(self.1, |evidence| evidence.incoming -= 1);
+    }
+}
+
+impl Attempts<'_> {
+    /// Records the outcome of an attempt to connect again.
+    pub fn record(&self, was_refused: bool) {
+        self.0.change(self.1, |evidence| evidence.is_refusing = was_refused);
+    }
+}
+
+impl Drop for Attempts<'_> {
+    fn drop(&mut self) {
+        self.record(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_needs_both_directions_and_is_forgotten_with_the_peer() {
+        let exits = Exits::default();
+        let (incoming, attempts) = (exits.incoming(1), exits.attempts(1));
+        attempts.record(true);
+        assert!(!exits.has_exited(1));
+        drop(incoming);
+        assert!(exits.has_exited(1));
+        drop(attempts);
+        assert!(exits.0.borrow().is_empty());
     }
 }

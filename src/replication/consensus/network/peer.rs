@@ -374,6 +374,7 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
     let mut current_address = shared.current_address.subscribe();
     let mut last_failure = String::new();
     let (mut pause, mut was_connected) = (RECONNECT_EVERY, false);
+    let attempts = caller.exits.attempts(id);
     loop {
         let address = current_address.borrow_and_update().clone();
         let connecting = timeout(CONNECT_DEADLINE, connect(&caller, id, &address));
@@ -382,7 +383,7 @@ async fn run(caller: Arc<Caller>, id: u64, in_log: String, shared: Arc<Shared>) 
             Ok(()) = current_address.changed() => continue,
         };
         let was_refused = connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-        caller.exits.record_attempt(id, was_connected && was_refused);
+        attempts.record(was_connected && was_refused);
         let failure = match connected {
             Ok((stream, remote)) => {
                 info!(peer = id, %address, "connected to peer");
