@@ -51,8 +51,7 @@ struct Shared {
     pods_cgroup: Mutex<Option<(Driver, PodsLimits, PodsCgroup)>>,
     // Whether the log says already that this process may not enter pods' network namespaces.
     namespace_warned: AtomicBool,
-    // Whether the namespace of a sandbox without the network hook was out of reach, as from another PID namespace.
-    needs_network_hook: AtomicBool,
+    hook_fallback: super::network_hook::Fallback,
 }
 
 #[derive(Clone)]
@@ -244,8 +243,8 @@ impl Docker {
         self.shared.pods_cgroup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn needs_network_hook(&self) -> &AtomicBool {
-        &self.shared.needs_network_hook
+    pub(super) fn hook_fallback(&self) -> &super::network_hook::Fallback {
+        &self.shared.hook_fallback
     }
 
     pub(super) fn namespace_warned(&self) -> &AtomicBool {

@@ -26,6 +26,8 @@ pub struct Facts {
     pub state: Value,
     /// Its `State` from the moment in which a client attaches.
     pub state_at_attach: Value,
+    /// Its memory limit in bytes.
+    pub memory_limit: i64,
     /// Its events: the action, and the signal of a `kill`.
     pub events: Vec<(&'static str, &'static str)>,
     /// Whether it has the image that a client asks for.
@@ -82,7 +84,11 @@ fn answer(path: &str, labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>
         "/info" => json!(facts.info.as_object().cloned().unwrap_or_default()).to_string(),
         "/events" => facts.events.iter().map(event).collect(),
         "/containers/json" => json!([{"Id": ID, "State": facts.state["Status"], "Labels": labels}]).to_string(),
-        "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": {"Labels": labels}}).to_string(),
+        "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": {"Labels": labels},
+            "HostConfig": {"Memory": facts.memory_limit}})
+        .to_string(),
+        "/containers/ID/stats" => format!("{}\n", json!({"memory_stats": {}})),
+        "/containers/ID/update" => json!({}).to_string(),
         "/containers/ID/attach" => {
             facts.state = facts.state_at_attach.clone();
             let upgrade = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS);

@@ -12,7 +12,7 @@ use crate::limits::{
 use crate::{
     Container, ContainerSpec, Error, Exit, Handler, Listing, Location, Resources, Result, Sandbox, SandboxSpec, State,
 };
-use bollard::models::{ContainerCreateBody, ContainerSummary};
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerSummary};
 use bollard::query_parameters::{
     CreateContainerOptions, InspectContainerOptions, KillContainerOptions, ListContainersOptions,
     RemoveContainerOptions, StartContainerOptions, StatsOptions, StopContainerOptions,
@@ -21,7 +21,6 @@ use futures::stream::{self, StreamExt};
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -205,13 +204,12 @@ impl Docker {
         let may_skip = spec.address.is_some()
             && spec.handler.is_none()
             && !spec.needs_engine_stats
-            && !self.needs_network_hook().load(Ordering::Relaxed);
+            && !self.hook_fallback().is_on();
         if may_skip && self.detected().await?.has_network_hook {
             let sandbox = Box::pin(self.start_sandbox(spec, true)).await?;
-            let Some(namespace) = &sandbox.namespace else { return Ok(sandbox) };
-            let Err(error) = tokio::fs::metadata(namespace).await else { return Ok(sandbox) };
-            warn!(%error, "failed to open the network namespace of a sandbox's process, so pods will start more slowly");
-            self.needs_network_hook().store(true, Ordering::Relaxed);
+            if self.hook_fallback().check(sandbox.namespace.as_deref()).await {
+                return Ok(sandbox);
+            }
             self.remove(&sandbox.id).await?;
         }
         Box::pin(self.start_sandbox(spec, false)).await
@@ -343,16 +341,8 @@ impl Docker {
     pub(super) async fn resize(&self, id: &str, resources: Resources) -> Result<()> {
         self.check_owned(id).await?;
         let inspected = Box::new(self.inspect(id).await?);
-        if let Some(limit) = resources.memory_limit_bytes.and_then(|bytes| u64::try_from(bytes).ok()) {
-            // Some kernels would end the container's programs rather than refuse.
-            let used = match cgroups::memory_used(&inspected).await {
-                Some(used) => used,
-                None => self.memory_used(id).await?,
-            };
-            if used > limit {
-                let reason = format!("attempting to set memory limit ({limit}) below current usage ({used})");
-                return Err(Error::invalid(reason));
-            }
+        if let Some(limit) = resources.memory_limit_bytes {
+            Box::pin(self.check_memory_limit(id, &inspected, limit)).await?;
         }
         let in_nanos = inspected.host_config.and_then(|host| host.nano_cpus).is_some_and(|nanos| nanos > 0);
         let body = convert::update_body(&resources, in_nanos);
@@ -362,15 +352,35 @@ impl Docker {
         outcome.map(drop)
     }
 
-    /// Bytes of memory that a container takes by the engine's statistics; 0 for one that does not run.
-    async fn memory_used(&self, id: &str) -> Result<u64> {
+    /// Refuses a limit that may be below a container's usage. Some kernels would kill its processes instead.
+    async fn check_memory_limit(&self, id: &str, inspected: &ContainerInspectResponse, limit: i64) -> Result<()> {
+        let current = inspected.host_config.as_ref().and_then(|host| host.memory).filter(|bytes| *bytes > 0);
+        let is_running = inspected.state.as_ref().is_some_and(|state| state.running == Some(true));
+        if !is_running || limit < 0 || current.is_some_and(|current| current <= limit) {
+            return Ok(());
+        }
+        let used = match cgroups::memory_used(inspected).await {
+            Some(used) => Some(used),
+            None => self.memory_used(id).await?,
+        };
+        Err(Error::invalid(match used {
+            Some(used) if used <= limit.unsigned_abs() => return Ok(()),
+            Some(used) => format!("attempting to set memory limit ({limit}) below current usage ({used})"),
+            None => "cannot lower the memory limit, because the container's usage is unknown: let the agent read \
+                     /sys/fs/cgroup, or set `dockerStats: true` and recreate the pod"
+                .to_owned(),
+        }))
+    }
+
+    /// Bytes of memory that a container uses, if the engine has statistics of it.
+    async fn memory_used(&self, id: &str) -> Result<Option<u64>> {
         let options = StatsOptions { stream: false, one_shot: true };
         let call = |client: bollard::Docker| async move {
             let mut answers = std::pin::pin!(client.stats(id, Some(options)));
             answers.next().await.transpose()
         };
         let answer = self.call("reading a container's stats", QUERY_DEADLINE, call).await?;
-        Ok(answer.and_then(|answer| answer.memory_stats?.usage).unwrap_or(0))
+        Ok(answer.and_then(|answer| answer.memory_stats?.usage).filter(|bytes| *bytes > 0))
     }
 
     pub(super) async fn signal(&self, id: &str, signal: &str) -> Result<()> {
@@ -461,6 +471,18 @@ mod tests {
     use super::*;
     use crate::docker::fake_engine::{Facts, FakeEngine, ID};
     use serde_json::json;
+
+    #[tokio::test]
+    async fn memory_limit_is_not_lowered_while_the_usage_is_unknown() {
+        let state = json!({"Status": "running", "Running": true});
+        let engine = FakeEngine::start(Facts { state, memory_limit: 100 << 20, ..Default::default() });
+        let limit = |mib: i64| Resources { memory_limit_bytes: Some(mib << 20), ..Resources::default() };
+        let refusal = engine.docker.resize(ID, limit(50)).await.unwrap_err();
+        assert!(refusal.to_string().contains("usage is unknown"), "{refusal}");
+        for mib in [100, 200] {
+            engine.docker.resize(ID, limit(mib)).await.unwrap();
+        }
+    }
 
     #[tokio::test]
     async fn a_list_does_not_inspect_a_container_that_is_being_started() {
