@@ -108,6 +108,13 @@ impl PodRecord {
         self.in_progress.iter().any(|key| key.starts_with(START) || key == SANDBOX)
     }
 
+    /// Ends the back-offs of pulls. They may have failed for the same cause as the volumes or the sandbox, which now work.
+    pub fn forget_failed_pulls(&mut self) {
+        for container in self.containers.values_mut() {
+            container.image.take_if(|image| matches!(image, ImageState::Failed(_)));
+        }
+    }
+
     /// Which probe or hook the instance has failed, if any.
     pub fn unhealthy(&self, instance: &Container) -> Option<StopReason> {
         let (id, reason) = self.container(&instance.name)?.unhealthy.as_ref()?;

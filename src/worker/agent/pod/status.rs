@@ -2,7 +2,7 @@
 //!
 //! Restart counts never decrease, a pod that has succeeded or failed stays so, and conditions of other owners are kept.
 
-use super::record::{ContainerRecord, ImageState, PodRecord};
+use super::record::{ContainerRecord, ImageState, PodRecord, SANDBOX};
 use super::resize;
 use super::sync;
 use jiff::{SignedDuration, Timestamp};
@@ -208,8 +208,8 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
     type Condition<'a> = (&'static str, bool, Option<(&'a str, String)>);
     let is_prepared = !completed && observed.sandbox().is_some() && record.volumes_ready;
     // The kubelet gives no reason here. Events expire, and `barque why` must know it without them.
-    let failure = if record.volumes_ready { &record.sandbox_retry } else { &record.volumes_retry };
-    let failure = failure.as_ref().filter(|_| !completed && !is_prepared);
+    let failure = record.volumes_retry.as_ref().filter(|_| !record.volumes_ready).or(record.sandbox_retry.as_ref());
+    let failure = failure.filter(|_| !completed && !is_prepared);
     let mut own: [Condition<'_>; 4] = [
         (
             "PodReadyToStartContainers",
@@ -438,6 +438,13 @@ pub(crate) fn previous_instances(status: &Value) -> BTreeMap<String, String> {
     lists.filter_map(|list| status[list].as_array()).flatten().filter_map(previous).collect()
 }
 
+/// Whether a new pod still waits for its volumes or its sandbox. That hides a failed pull, which upstream would begin later.
+fn is_preparing(StatusInput { observed, record, .. }: &StatusInput<'_>) -> bool {
+    let lacks_sandbox = record.sandbox_retry.is_some() && observed.sandbox().is_none();
+    let lacks_volumes = record.volumes_retry.is_some() && !record.volumes_ready;
+    observed.containers.is_empty() && (lacks_sandbox || lacks_volumes || record.in_progress.contains(SANDBOX))
+}
+
 /// The waiting state of a container, with its reason.
 fn waiting(input: &StatusInput<'_>, wanted: &Wanted, record: Option<&ContainerRecord>) -> Value {
     let StatusInput { pod, observed, now, .. } = *input;
@@ -455,7 +462,9 @@ fn waiting(input: &StatusInput<'_>, wanted: &Wanted, record: Option<&ContainerRe
             ),
         });
     }
-    if let Some(ImageState::Failed(retry)) = record.and_then(|it| it.image.as_ref()) {
+    if !is_preparing(input)
+        && let Some(ImageState::Failed(retry)) = record.and_then(|it| it.image.as_ref())
+    {
         // From the second failure on, as upstream.
         let backing_off = retry.reason == "ErrImagePull" && retry.attempts > 1 && !retry.is_due(now);
         if backing_off {

@@ -139,6 +139,26 @@ fn mount_or_sandbox_failure_is_reported_in_pod_ready_to_start_containers() {
 }
 
 #[test]
+fn failed_pull_is_reported_once_volumes_and_sandbox_are_ready() {
+    let pod = pod(json!({"containers": [{"name": "a", "image": "img"}]}));
+    let retry = || RetryState { reason: "ErrImagePull".into(), message: String::new(), attempts: 1, retry_at: at(200) };
+    for (mut record, sandboxes, expected) in [
+        (PodRecord { volumes_ready: false, volumes_retry: Some(retry()), ..admitted() }, up(), "ContainerCreating"),
+        (PodRecord { sandbox_retry: Some(retry()), ..admitted() }, Vec::new(), "ContainerCreating"),
+        (PodRecord { sandbox_retry: Some(retry()), ..admitted() }, up(), "ErrImagePull"),
+    ] {
+        let observed = observed(sandboxes, Vec::new());
+        let reason = |record: &PodRecord| {
+            status_of(&pod, &observed, record, &[])["containerStatuses"][0]["state"]["waiting"]["reason"].take()
+        };
+        record.container_mut("a").image = Some(ImageState::Failed(retry()));
+        assert_eq!(reason(&record), expected);
+        record.forget_failed_pulls();
+        assert_eq!(reason(&record), "ContainerCreating");
+    }
+}
+
+#[test]
 fn probes_gate_readiness() {
     let pod = pod(json!({"containers": [
         {"name": "a", "readinessProbe": {"exec": {"command": ["x"]}}, "startupProbe": {"exec": {"command": ["x"]}}},

@@ -177,6 +177,9 @@ impl<'a> Planner<'a> {
             return;
         }
         self.remove_old_instances();
+        if is_first_try(observed, record) && (record.volumes_ready || has_only_builtin_volumes(pod)) {
+            return self.prepare(pod);
+        }
         if !record.volumes_ready {
             match &record.volumes_retry {
                 Some(retry) if !retry.is_due(now) => self.wake_at(retry.retry_at),
@@ -214,6 +217,21 @@ impl<'a> Planner<'a> {
             for container in &view::spec(pod).containers {
                 self.sync_container(pod, container, RestartPolicy::of(pod), &sandbox_id);
             }
+        }
+    }
+
+    /// Sets up a new pod's volumes, its sandbox and its first image concurrently.
+    fn prepare(&mut self, pod: &'a Pod) {
+        let SyncInput { observed, record, .. } = self.input;
+        if !record.volumes_ready {
+            self.act(Action::SetUpVolumes);
+        }
+        self.create_sandbox();
+        let first = view::init_containers(pod).iter().chain(&view::spec(pod).containers).next();
+        if let Some(Wanted { name, .. }) = first
+            && record.container(name).is_none_or(|it| it.image.is_none())
+        {
+            self.act(Action::PullImage { container: name.clone(), attempt: next_attempt(pod, observed, name) });
         }
     }
 
@@ -495,6 +513,20 @@ impl<'a> Planner<'a> {
     fn wake_at(&mut self, at: Timestamp) {
         self.plan.wake_at = Some(self.plan.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
+}
+
+/// Whether a pod has no sandbox yet, and neither its volumes nor its sandbox have failed.
+fn is_first_try(observed: &ObservedPod, record: &PodRecord) -> bool {
+    observed.is_empty() && record.volumes_retry.is_none() && record.sandbox_retry.is_none()
+}
+
+/// Whether no volume depends on something that the user provides. As upstream, a pod that waits for a ConfigMap, a
+/// Secret or a claim takes no address and pulls no image.
+fn has_only_builtin_volumes(pod: &Pod) -> bool {
+    view::spec(pod).volumes.iter().flatten().all(|volume| {
+        let is_token = volume.projected.is_some() && volume.name.starts_with("kube-api-access-");
+        is_token || volume.empty_dir.is_some() || volume.downward_api.is_some()
+    })
 }
 
 /// Whether the status in the API says that the container has run.

@@ -66,8 +66,23 @@ fn an_eviction_limits_the_grace_period_and_may_remove_the_containers() {
 }
 
 #[test]
-fn pod_start_order_is_admission_volumes_sandbox_image_pull_container() {
-    let pod = one();
+fn builtin_volumes_sandbox_and_first_image_are_prepared_concurrently() {
+    let volumes = json!([{"name": "kube-api-access-x", "projected": {}}, {"name": "tmp", "emptyDir": {}}]);
+    let pod = pod(json!({"volumes": volumes, "initContainers": [{"name": "i"}], "containers": [{"name": "a"}]}));
+    let step =
+        |record: &PodRecord, sandboxes| short(&decide(Some(&pod), false, &observed(sandboxes, vec![]), record, 1));
+    let new = PodRecord { volumes_ready: false, ..admitted() };
+    assert_eq!(step(&new, vec![]), ["volumes", "sandbox:0", "pull:i:0"]);
+    let pulled = PodRecord { volumes_ready: false, ..with_images(&[("i", 0)]) };
+    assert_eq!(step(&pulled, vec![]), ["volumes", "sandbox:0"]);
+    assert_eq!(step(&pulled, up()), ["volumes"], "no container starts without its volumes");
+    let retry = RetryState::after(None, "FailedMount", String::new(), at(1), (10, 10));
+    assert!(step(&PodRecord { volumes_retry: Some(retry), ..new }, vec![]).is_empty());
+}
+
+#[test]
+fn pod_start_order_is_admission_volumes_sandbox_with_image_container() {
+    let pod = pod(json!({"volumes": [{"name": "v", "configMap": {"name": "m"}}], "containers": [{"name": "a"}]}));
     let mut record = PodRecord::default();
     let nothing = ObservedPod::default();
     let step = |record: &PodRecord, observed: &ObservedPod| short(&decide(Some(&pod), false, observed, record, 1));
@@ -75,8 +90,8 @@ fn pod_start_order_is_admission_volumes_sandbox_image_pull_container() {
     record.admitted = true;
     assert_eq!(step(&record, &nothing), ["volumes"]);
     record.volumes_ready = true;
-    assert_eq!(step(&record, &nothing), ["sandbox:0"]);
-    record.in_progress.insert("sandbox".into());
+    assert_eq!(step(&record, &nothing), ["sandbox:0", "pull:a:0"]);
+    record.in_progress.extend(["sandbox".into(), super::record::start_key("a")]);
     assert!(step(&record, &nothing).is_empty(), "what is under way is not begun again");
     record.in_progress.clear();
     let there = observed(up(), vec![]);

@@ -524,7 +524,9 @@ impl Worker {
             Outcome::Completed | Outcome::Failed(_) => {}
             Outcome::VolumesReady => {
                 record.volumes_ready = true;
-                record.volumes_retry = None;
+                if record.volumes_retry.take().is_some() {
+                    record.forget_failed_pulls();
+                }
             }
             Outcome::VolumesFailed(message) => {
                 let previous = record.volumes_retry.as_ref();
@@ -533,7 +535,9 @@ impl Worker {
             Outcome::SandboxReady(address, ipv6) => {
                 record.address = address.or(record.address);
                 record.ipv6 = ipv6.or(record.ipv6);
-                record.sandbox_retry = None;
+                if record.sandbox_retry.take().is_some() {
+                    record.forget_failed_pulls();
+                }
             }
             Outcome::SandboxFailed(message) => {
                 let previous = record.sandbox_retry.as_ref();
