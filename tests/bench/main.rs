@@ -77,7 +77,7 @@ enum What {
     Failures(With<failures::Arguments>),
     /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
     Scale(With<scale::Arguments>),
-    /// The time until all pods of a Deployment are ready on real agents; with --swarm beside Docker Swarm
+    /// The time until all pods of a Deployment are ready on real agents; beside Docker Swarm or a kubelet
     Rollout(With<rollout::Arguments>),
     /// Pods that take all memory, CPU, process ids or disk space beside masters; needs Docker and root
     Eviction(eviction::Arguments),

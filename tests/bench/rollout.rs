@@ -1,15 +1,17 @@
 //! The time from the request for a Deployment until all its pods are ready, with real agents. Containers are simulated,
-//! so that masters and agents are measured; or they are real, and Docker Swarm starts as many on the same engine.
+//! so that masters and agents are measured; or they are real, and Docker Swarm or a kubelet starts as many.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use client::{Call, Client};
 use harness::{Cluster, Error, IMAGE, Shape};
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::api::failed;
 use crate::manifests::DEPLOYMENTS;
 use crate::options::{Options, System};
 use crate::results::{Key, Results};
@@ -31,17 +33,26 @@ pub struct Arguments {
     /// As --docker, in alternation with as many tasks of Docker Swarm; the engine must not be in a swarm
     #[arg(long)]
     swarm: bool,
+    /// As --docker, in alternation with a kubelet on containerd; needs root and cgroup v1
+    #[arg(long)]
+    kubelet: bool,
 }
 
 /// Runs the benchmark.
 pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
-    let real = arguments.docker || arguments.swarm;
+    let real = arguments.docker || arguments.swarm || arguments.kubelet;
     let (runtime, case, replicas) = if real { ("docker", "real", 50) } else { ("sim", "simulated", 1_000) };
     let replicas = arguments.replicas.unwrap_or(replicas);
     let mut systems = options.builds();
     if arguments.swarm {
         swarm::check_engine()?;
         systems.push(System::Swarm);
+    }
+    if arguments.kubelet {
+        if replicas > PODS_PER_NODE {
+            return Err(Error::Aborted(format!("--kubelet starts one node, so use at most {PODS_PER_NODE} replicas")));
+        }
+        systems.push(System::Kubernetes);
     }
     if real {
         harness::ensure_image()?;
@@ -51,6 +62,7 @@ pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Res
             println!("rollout: {replicas} {case} containers on {}, run {run}", system.name());
             let time = match system {
                 System::Swarm => swarm::start_tasks(replicas, PATIENCE).await?,
+                System::Kubernetes => on_kubelet(&options.kubernetes(), replicas)?,
                 _ => Box::pin(once(&options.program(system)?, runtime, replicas)).await?,
             };
             results.record(Key::new("rollout", case, replicas.into(), system), &[("ready_s", time.as_secs_f64())])?;
@@ -72,17 +84,29 @@ async fn once(program: &Path, runtime: &'static str, replicas: u16) -> Result<Du
     deploy(&client, replicas).await
 }
 
-/// Creates a Deployment of sleeping pods, and returns the time until all are ready.
-pub async fn deploy(client: &Client, replicas: u16) -> Result<Duration, Error> {
-    let body = json!({
+/// One rollout on a new Kubernetes of one node. A script measures it, inside the node's network namespace.
+fn on_kubelet(programs: &Path, replicas: u16) -> Result<Duration, Error> {
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/kubelet.sh"));
+    script.arg(programs).arg(IMAGE);
+    script.args([deployment(replicas).to_string(), replicas.to_string(), PATIENCE.as_secs().to_string()]);
+    let printed = harness::fixture::run(&mut script)?;
+    printed.trim().parse().map(Duration::from_millis).map_err(failed("parse the kubelet's time"))
+}
+
+fn deployment(replicas: u16) -> Value {
+    json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "many"},
         "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": "many"}}, "template": {
             "metadata": {"labels": {"app": "many"}},
             "spec": {"terminationGracePeriodSeconds": 0, "containers": [
                 {"name": "main", "image": IMAGE, "command": ["sleep", "1000000"]}]}}},
-    });
+    })
+}
+
+/// Creates a Deployment of sleeping pods, and returns the time until all are ready.
+pub async fn deploy(client: &Client, replicas: u16) -> Result<Duration, Error> {
     let began = Instant::now();
-    client.json(Call::new(Method::POST, DEPLOYMENTS).json(&body)).await?;
+    client.json(Call::new(Method::POST, DEPLOYMENTS).json(&deployment(replicas))).await?;
     match tokio::time::timeout(PATIENCE, ready(client, replicas)).await {
         Ok(outcome) => outcome.map(|()| began.elapsed()),
         Err(_) => {

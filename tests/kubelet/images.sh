@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Loads the image of the scenarios into the local engine, unless it is there: Debian's busybox-static with all its applets.
-#   images.sh [ARCHIVE]     also saves it, with a sandbox image, for containerd
+#   images.sh [ARCHIVE [IMAGE...]]     also saves it, with a sandbox image and these images, for containerd
 set -euo pipefail
 
 IMAGE=barque-test/shell:1
@@ -24,5 +24,5 @@ load $IMAGE 'CMD ["sh"]'
 docker tag $IMAGE $IMAGE-other-tag
 if [ $# -gt 0 ]; then
   load $IMAGE-sandbox 'ENTRYPOINT ["sleep", "2147483647"]'
-  docker save -o "$1" $IMAGE $IMAGE-other-tag $IMAGE-sandbox
+  docker save -o "$1" $IMAGE $IMAGE-other-tag $IMAGE-sandbox "${@:2}"
 fi
