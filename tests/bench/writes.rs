@@ -18,10 +18,7 @@ use serde_json::json;
 use crate::usage;
 
 const SHAPE: Shape = Shape { masters: 3, nodes: 0, runtime: "sim" };
-const WRITERS: usize = 64;
 const TURN: Duration = Duration::from_millis(200);
-/// The measured writes to each cluster, for each load.
-pub const WRITES: u64 = 200_000;
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[derive(Debug, clap::Args)]
@@ -32,12 +29,26 @@ pub struct Arguments {
     /// The `barque` program to measure [default: the one beside this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Measured writes to each cluster, for each load; the warm-up is in proportion
-    #[arg(long, default_value_t = WRITES, value_parser = clap::value_parser!(u64).range(1..))]
-    writes: u64,
+    #[command(flatten)]
+    volume: Volume,
     /// Runs, each on new clusters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     runs: u16,
+}
+
+/// How much is written.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Volume {
+    /// Measured writes to each cluster, for each load; the warm-up is in proportion
+    #[arg(long, default_value_t = Self::DEFAULT.writes, value_parser = clap::value_parser!(u64).range(1..))]
+    writes: u64,
+    /// Clients, each with one write in flight
+    #[arg(long, default_value_t = Self::DEFAULT.clients, value_parser = clap::value_parser!(u16).range(1..))]
+    clients: u16,
+}
+
+impl Volume {
+    pub const DEFAULT: Self = Self { writes: 200_000, clients: 64 };
 }
 
 /// What the writers do with ConfigMaps of 1 KiB.
@@ -54,7 +65,7 @@ impl Load {
     /// Creates come last, because their objects stay.
     const ALL: [(Self, &str); 3] = [(Self::Updates, "updates"), (Self::Mixed, "mixed"), (Self::Creates, "creates")];
 
-    /// The writes before the measured ones. With the default of [`WRITES`], the journal then drops an entry of this load
+    /// The writes before the measured ones. With [`Volume::DEFAULT`], the journal then drops an entry of this load
     /// for each new one, and the work that the load before has deferred is done.
     fn warm_up(self, measured: u64) -> u64 {
         match self {
@@ -106,12 +117,12 @@ struct Side {
 }
 
 impl Side {
-    async fn new(cluster: &Cluster) -> Result<Self, Error> {
+    async fn new(cluster: &Cluster, clients: u16) -> Result<Self, Error> {
         let pids = usage::idle_masters(cluster).await?;
         Ok(Self {
             client: cluster.master_client(&cluster.leader()?.name)?,
             pids,
-            sent: (0..WRITERS).map(|_| Arc::default()).collect(),
+            sent: (0..clients).map(|_| Arc::default()).collect(),
             busy: Duration::ZERO,
         })
     }
@@ -171,9 +182,11 @@ pub struct Ratios([Vec<[f64; 2]>; 3]);
 
 impl Ratios {
     /// Measures one run of `subject`, relative to `baseline`.
-    pub async fn measure(&mut self, baseline: &Cluster, subject: &Cluster, writes: u64) -> Result<(), Error> {
+    pub async fn measure(&mut self, baseline: &Cluster, subject: &Cluster, volume: Volume) -> Result<(), Error> {
+        let Volume { writes, clients } = volume;
         for ((load, what), ratios) in Load::ALL.into_iter().zip(&mut self.0) {
-            let mut sides: [Side; 2] = tokio::try_join!(Side::new(baseline), Side::new(subject))?.into();
+            let mut sides: [Side; 2] =
+                tokio::try_join!(Side::new(baseline, clients), Side::new(subject, clients))?.into();
             let before = alternate(&mut sides, load, what, load.warm_up(writes)).await?;
             let measured = before.iter().map(|side| side.writes).max().unwrap_or(0) + writes;
             let after = alternate(&mut sides, load, what, measured).await?;
@@ -215,7 +228,7 @@ pub fn measure(arguments: &Arguments) -> Result<(), Error> {
     let mut ratios = Ratios::default();
     for run in 0..arguments.runs {
         let [other, own] = start_both(run, [&beside, &program], |program| Cluster::for_failover(program, SHAPE))?;
-        runtime.block_on(ratios.measure(&other, &own, arguments.writes))?;
+        runtime.block_on(ratios.measure(&other, &own, arguments.volume))?;
     }
     ratios.print("this build / the other");
     Ok(())

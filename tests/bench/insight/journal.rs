@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use super::{Arguments, SHAPE, Site};
-use crate::writes::{Ratios, WRITES, start_both};
+use crate::writes::{Ratios, Volume, start_both};
 
 async fn has_journal(cluster: &Cluster) -> Result<bool, Error> {
     let client = cluster.master_client(&cluster.leader()?.name)?;
@@ -33,7 +33,7 @@ pub fn measure(runtime: &Runtime, program: &Path, earlier: &Path, arguments: &Ar
         if runtime.block_on(has_journal(&without.cluster))? || !runtime.block_on(has_journal(&with.cluster))? {
             return Err(Error::Answer("only the second cluster may have a journal: name a release without one".into()));
         }
-        runtime.block_on(ratios.measure(&without.cluster, &with.cluster, WRITES))?;
+        runtime.block_on(ratios.measure(&without.cluster, &with.cluster, Volume::DEFAULT))?;
     }
     ratios.print("with the journal / without (target: 0.95)");
     Ok(())
