@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 pub use crate::kinds::pod::admission::TOLERATION_SECONDS;
 pub use crate::kinds::pod::service_account::{
-    DEFAULT_SERVICE_ACCOUNT, add_service_account, missing_service_account, service_account_of,
+    DEFAULT_SERVICE_ACCOUNT, TOKEN_VOLUME_PREFIX, add_service_account, missing_service_account, service_account_of,
 };
 
 use crate::Kind;

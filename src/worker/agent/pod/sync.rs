@@ -524,7 +524,7 @@ fn is_first_try(observed: &ObservedPod, record: &PodRecord) -> bool {
 /// Secret or a claim takes no address and pulls no image.
 fn has_only_builtin_volumes(pod: &Pod) -> bool {
     view::spec(pod).volumes.iter().flatten().all(|volume| {
-        let is_token = volume.projected.is_some() && volume.name.starts_with("kube-api-access-");
+        let is_token = volume.projected.is_some() && volume.name.starts_with(objects::defaulting::TOKEN_VOLUME_PREFIX);
         is_token || volume.empty_dir.is_some() || volume.downward_api.is_some()
     })
 }

@@ -13,7 +13,7 @@ pub const DEFAULT_SERVICE_ACCOUNT: &str = "default";
 /// The ConfigMap with the certificate authority of the API, in every namespace.
 const ROOT_CA: &str = "kube-root-ca.crt";
 /// Prefix of the names of token volumes.
-const VOLUME_PREFIX: &str = "kube-api-access-";
+pub const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
 /// Path at which programs look for their token.
 const PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Lifetime of these tokens: an hour, and seven seconds by which upstream distinguishes them from those that users
@@ -59,10 +59,10 @@ fn mount(spec: &mut serde_json::Map<String, Value>, suffix: &str) {
         .and_then(Value::as_array)
         .into_iter()
         .flatten()
-        .find_map(|volume| volume["name"].as_str().filter(|name| name.starts_with(VOLUME_PREFIX)))
+        .find_map(|volume| volume["name"].as_str().filter(|name| name.starts_with(TOKEN_VOLUME_PREFIX)))
         .map(str::to_owned);
     let is_new = known.is_none();
-    let name = known.unwrap_or_else(|| format!("{VOLUME_PREFIX}{suffix}"));
+    let name = known.unwrap_or_else(|| format!("{TOKEN_VOLUME_PREFIX}{suffix}"));
     let mut needed = false;
     for list in ["initContainers", "containers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
