@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use objects::{Key, time};
 use registry::Draft;
 use serde::Deserialize;
-use state::{State, Stored};
+use state::{Revision, State, Stored};
 use tokio::time::Instant;
 
 use crate::framework::reads;
@@ -16,6 +16,8 @@ use crate::{Context, Error};
 
 /// The interval of compactions: short compared with the age of history, long compared with the cost.
 const COMPACT_EVERY: Duration = Duration::from_secs(5);
+/// Most revisions that one log entry compacts. Writes and Raft's heartbeats wait while it is applied.
+const COMPACT_REVISIONS: u64 = 4_000;
 /// The interval at which old events are deleted; all events are read for it.
 const EVENTS_EVERY: Duration = Duration::from_secs(300);
 /// The delay of the first deletion of old events: a new leader has more urgent work.
@@ -76,11 +78,15 @@ async fn compact(context: &Context) -> Result<(), Error> {
     let Some(until) = state.compaction_due(state.time_ms(), context.options.history) else {
         return Ok(());
     };
-    let compaction = (context.options.compact)(until);
-    match base::within(COMPACT_DEADLINE, "a compaction", compaction).await {
-        Ok(outcome) => Ok(outcome?),
-        Err(elapsed) => Err(store::Error::Unknown(elapsed.to_string()).into()),
+    let mut compacted = state.compacted();
+    // It would keep the compacted objects in memory.
+    drop(state);
+    while compacted < until {
+        compacted = until.min(Revision(compacted.0 + COMPACT_REVISIONS));
+        let outcome = base::within(COMPACT_DEADLINE, "a compaction", (context.options.compact)(compacted)).await;
+        outcome.map_err(|elapsed| store::Error::Unknown(elapsed.to_string()))??;
     }
+    Ok(())
 }
 
 async fn delete_old_events(context: &Context) -> Result<(), Error> {
@@ -173,7 +179,7 @@ mod tests {
     use crate::{Options, run};
     use objects::{Object, kind};
     use serde_json::{Value, json};
-    use state::{Change, Command, Origin, RequestId, Revision, Transaction};
+    use state::{Change, Command, Origin, RequestId, Transaction};
     use std::sync::Mutex;
     use store::testing::DirectProposer;
     use store::{FencedStore, Store};
@@ -269,6 +275,19 @@ mod tests {
         leader.rest().await;
         assert!(proposals.try_recv().is_err(), "nothing more is old enough");
         assert_eq!(leader.store.current().compacted(), Revision(2));
+        leader.shutdown.trigger();
+        running.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_history_is_compacted_in_several_entries_without_a_pause() {
+        let leader = Leader::new();
+        (0..=COMPACT_REVISIONS)
+            .for_each(|number| leader.config_map(&format!("old-{number}"), Duration::from_secs(600)));
+        leader.config_map("new", Duration::ZERO);
+        let (running, mut proposals) = leader.start(|_| {});
+        assert_eq!(next(&mut proposals).await.0, Revision(COMPACT_REVISIONS));
+        assert_eq!(proposals.try_recv().unwrap().0, Revision(COMPACT_REVISIONS + 1));
         leader.shutdown.trigger();
         running.await.unwrap();
     }
