@@ -9,7 +9,7 @@ use network_model::reachability::{self, Fault};
 use objects::{conditions, time};
 use serde_json::{Value, json};
 
-use super::outage::{self, Router};
+use super::outage::{self, Outage, Router};
 
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -58,6 +58,16 @@ pub(super) fn is_held(node: &Value) -> bool {
     let effects: Vec<&Value> =
         taints.filter(|taint| taint["key"] == UNREACHABLE).map(|taint| &taint["effect"]).collect();
     ready(node) == "Unknown" && matches!(effects[..], [effect] if effect == "NoSchedule")
+}
+
+/// When a lost node was tainted. A node is lost if its machine is silent and not expected back, and evictions are not held.
+pub(super) fn lost_since(node: &Value) -> Option<Timestamp> {
+    if ready(node) != "Unknown" || Outage::of(ready_reason(node)) != Outage::Down {
+        return None;
+    }
+    let mut taints = node["spec"]["taints"].as_array()?.iter();
+    let taint = taints.find(|taint| taint["key"] == UNREACHABLE && taint["effect"] == "NoExecute")?;
+    taint["timeAdded"].as_str()?.parse().ok()
 }
 
 /// Sets the reported conditions of an unreachable node to `Unknown`, and the reason of `Ready` to the verdict.

@@ -10,6 +10,7 @@ mod mass_failure;
 mod outage;
 mod pod_gc;
 mod pod_ranges;
+mod pod_readiness;
 mod policy_support;
 mod replacement;
 mod signs_of_life;
@@ -19,8 +20,7 @@ mod taint_eviction;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
-use jiff::Timestamp;
+use futures::future::BoxFuture;
 use objects::{Key, Resource};
 use registry::{Draft, value_of};
 use serde_json::Value;
@@ -29,7 +29,6 @@ use store::heartbeat_interval::has_agent;
 use tokio::time::Instant;
 
 use crate::framework::runner::{Controller, Requeue, keys_of};
-use crate::pods::{PodInfo, on_node};
 use crate::{Context, Error};
 use outage::LONG_TOLERATION;
 use signs_of_life::{LEASE_NAMESPACE, LEASES, Signs};
@@ -43,6 +42,7 @@ pub(crate) use pod_gc::PodGc;
 pub(crate) use pod_ranges::NodeRanges;
 pub(crate) use policy_support::PolicySupport;
 pub(crate) use replacement::is_replaced_elsewhere;
+pub(crate) use summary::is_lost;
 pub(crate) use taint_eviction::TaintEviction;
 
 const COMPONENT: &str = "node-controller";
@@ -107,7 +107,7 @@ impl NodeLifecycle {
             (_, Outage::Down) => !is_held,
         };
         if pods_are_down {
-            mark_pods_not_ready(&self.context, &state, stored, now).await?;
+            pod_readiness::mark_not_ready(&self.context, &state, stored, decide::lost_since(&after), now).await?;
         }
         Ok(Requeue::After(check.next))
     }
@@ -180,20 +180,6 @@ impl Controller for NodeLifecycle {
     }
 }
 
-/// Marks the pods of a node that is not ready as not ready, because their state is unknown.
-async fn mark_pods_not_ready(context: &Context, state: &State, node: &Stored, now: Timestamp) -> Result<(), Error> {
-    let mut commits = Vec::new();
-    let is_ready = |pod: &&Arc<Stored>| PodInfo::of(pod).is_ok_and(|pod| pod.ready_since.is_some());
-    for pod in on_node(state, &node.key.name).filter(is_ready) {
-        let mut draft = Draft::new();
-        draft.edit_pod_status(pod, |status| decide::mark_pod_not_ready(status, now))?;
-        commits.push(draft.commit(&context.store));
-    }
-    // A conflict means that the pod has a newer status, or is gone.
-    let mut errors = join_all(commits).await.into_iter().filter_map(|outcome| outcome.err().map(Error::from));
-    errors.find(|error| !error.is_conflict()).map_or(Ok(()), Err)
-}
-
 /// Marks nodes as unreachable at once, for a simulation. Returns whether that is a mass failure, which holds evictions.
 pub(crate) async fn mark_lost(context: &Context, lost: &[Key]) -> Result<bool, Error> {
     let (state, now, grace) = (context.store.current(), base::clock::now(), std::time::Duration::from_secs(1));
@@ -207,7 +193,7 @@ pub(crate) async fn mark_lost(context: &Context, lost: &[Key]) -> Result<bool, E
             decide::taint(node, is_held, now);
         })?;
         draft.commit(&context.store).await?;
-        mark_pods_not_ready(context, &state, stored, now).await?;
+        pod_readiness::mark_not_ready(context, &state, stored, None, now).await?;
     }
     Ok(is_held)
 }

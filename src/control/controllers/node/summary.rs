@@ -22,6 +22,8 @@ pub(super) struct NodeSummary {
     pub is_settled: bool,
     /// See [`decide::has_returned`].
     pub has_returned: bool,
+    /// See [`decide::lost_since`].
+    is_lost: bool,
     /// Whether it has a `NoExecute` taint.
     pub has_no_execute: bool,
     /// Whether it is not ready, and an administrator has confirmed by a taint that it is shut down.
@@ -49,9 +51,15 @@ impl NodeSummary {
             lacks_policy_condition: !is_supported(&node["status"])
                 && conditions::field(&node["status"], CONDITION, "reason") != AGENT_TOO_OLD,
             has_returned: decide::has_returned(node),
+            is_lost: decide::lost_since(node).is_some(),
             has_no_execute: taints.iter().any(|taint| taint["effect"] == "NoExecute"),
             is_out_of_service: taints.iter().any(|taint| taint["key"] == placement::claims::OUT_OF_SERVICE)
                 && stored.typed::<Node>().is_ok_and(|node| placement::claims::is_out_of_service(&node)),
         }
     }
+}
+
+/// Whether the pods of a node are down, whatever their status still says.
+pub(crate) fn is_lost(node: &Stored) -> bool {
+    NodeSummary::of(node).is_lost
 }

@@ -3,7 +3,7 @@
 //!
 //! Follows upstream's `controller/tainteviction/taint_eviction.go`; the time counts from when the taint was set, not
 //! from when this leader saw it. Unlike upstream, the default toleration is short if the node is down and the pod can be
-//! replaced elsewhere.
+//! replaced elsewhere. Such a pod is marked as not ready in the write that evicts it (see `pod_readiness`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use objects::defaulting::TOLERATION_SECONDS;
 use objects::{Key, Resource, conditions};
 use registry::Draft;
@@ -19,12 +19,12 @@ use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 use tokio::time::Instant;
 
-use super::decide::{NOT_READY, UNREACHABLE};
+use super::decide::{self, NOT_READY, UNREACHABLE};
 use super::default_tolerations;
 use super::health::NodeHealth;
 use super::outage::{LONG_TOLERATION, Outage};
 use super::replacement::{self, Irreplaceable};
-use super::summary::NodeSummary;
+use super::summary::{NodeSummary, is_lost};
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::framework::writes::background;
 use crate::pods::{is_terminal, on_node};
@@ -78,6 +78,34 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     placement::toleration_matches(toleration, &taint.key, taint.value.as_deref().unwrap_or(""), &taint.effect)
 }
 
+/// The tolerations of a pod, where each default one lasts `seconds`.
+fn tolerations(pod: &Pod, template: Option<&PodSpec>, seconds: i64) -> Vec<Toleration> {
+    default_tolerations::resolve(written(pod.spec.as_ref()), written(template), seconds)
+}
+
+fn written(spec: Option<&PodSpec>) -> &[Toleration] {
+    spec.and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default()
+}
+
+fn is_evictable(pod: &Stored) -> bool {
+    !pod.meta().deleting && !is_terminal(pod)
+}
+
+/// Whether a pod is evicted from a lost node within the short default toleration.
+pub(super) fn is_evicted_soon(stored: &Stored, state: &State) -> bool {
+    let Ok(pod) = stored.typed::<Pod>() else { return false };
+    let template = replacement::template(&pod, state);
+    if !is_evictable(stored) || replacement::obstacle(&pod, template.as_ref(), state).is_some() {
+        return false;
+    }
+    let taint = Taint { key: UNREACHABLE.into(), effect: NO_EXECUTE.into(), ..Taint::default() };
+    match stay(&[&taint], &tolerations(&pod, template.as_ref(), TOLERATION_SECONDS), |_| Timestamp::UNIX_EPOCH) {
+        Stay::No => true,
+        Stay::Until(end) => end.as_second() <= TOLERATION_SECONDS,
+        Stay::Forever => false,
+    }
+}
+
 impl TaintEviction {
     pub fn new(context: Context, health: Arc<NodeHealth>) -> Self {
         let leader_since = health.now();
@@ -86,7 +114,7 @@ impl TaintEviction {
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let state = self.context.store.current();
-        let Some(stored) = state.get(key).filter(|pod| !pod.meta().deleting && !is_terminal(pod)) else {
+        let Some(stored) = state.get(key).filter(|pod| is_evictable(pod)) else {
             return Ok(Requeue::Never);
         };
         let Some(node) = state.get(&Key::new("nodes", "", stored.meta().field("spec.nodeName"))) else {
@@ -107,8 +135,6 @@ impl TaintEviction {
         let is_down = Outage::of(ready.and_then(|ready| ready.reason.as_deref()).unwrap_or_default()) == Outage::Down;
         let template = replacement::template(&pod, &state);
         let obstacle = replacement::obstacle(&pod, template.as_ref(), &state);
-        let [written, in_template] = [pod.spec.as_ref(), template.as_ref()]
-            .map(|spec| spec.and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default());
         let now = self.health.now();
         // A pod whose template names the node is replaced on it, and would otherwise be evicted again at once.
         let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0).filter(|time| *time <= now);
@@ -129,11 +155,10 @@ impl TaintEviction {
         } else {
             long
         };
-        let tolerations = default_tolerations::resolve(written, in_template, seconds);
-        let verdict = stay(&taints, &tolerations, since);
+        let verdict = stay(&taints, &tolerations(&pod, template.as_ref(), seconds), since);
         if let Some(obstacle) = obstacle.filter(|_| is_down) {
-            let is_deferred =
-                verdict != stay(&taints, written, since) && matches!(verdict, Stay::Until(end) if end > now);
+            let is_deferred = verdict != stay(&taints, written(pod.spec.as_ref()), since)
+                && matches!(verdict, Stay::Until(end) if end > now);
             self.explain(stored, &typed, &obstacle, is_deferred);
         }
         match verdict {
@@ -177,6 +202,9 @@ impl TaintEviction {
             let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "DeletionByTaintManager",
                 "message": "Taint manager: deleting due to NoExecute taint"});
             conditions::set(&mut value["status"], condition, now);
+            if is_lost(node) {
+                decide::mark_pod_not_ready(&mut value["status"], now);
+            }
         })?;
         if changed {
             draft.commit(&self.context.store).await?;

@@ -12,14 +12,13 @@ use registry::Draft;
 use serde_json::{Map, Value, json};
 use state::{Event, EventKind, State};
 
-use super::cut_off::{Selected, read_pods};
+use super::cut_off::{Selected, changes_readiness, read_pods};
 use super::endpoint_builder::EndpointBuilder;
 use super::selection::ServiceSelectors;
 use super::{HEADLESS, endpoints, labels_of, services};
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::framework::writes::{background, kind_named, map_at};
 use crate::pods::{on_node, pods};
-use crate::reachability::changes_cut_off;
 use crate::{Context, Error};
 
 /// Label of Endpoints that a controller manages.
@@ -165,7 +164,7 @@ impl Controller for LegacyEndpoints {
                 vec![key.clone()]
             }
             "pods" => self.selectors.affected_by(event),
-            "nodes" if changes_cut_off(event) => {
+            "nodes" if changes_readiness(event) => {
                 on_node(state, &key.name).flat_map(|pod| self.selectors.selecting(pod)).collect()
             }
             "nodes" => Vec::new(),

@@ -12,7 +12,7 @@ use objects::{Key, Resource};
 use serde_json::json;
 use state::{Event, EventKind, State, Stored};
 
-use super::cut_off::{Selected, read_pods};
+use super::cut_off::{Selected, changes_readiness, read_pods};
 use super::endpoint_builder::EndpointBuilder;
 use super::endpoint_pod::EndpointPod;
 use super::hints::{self, Mode, Obstacle};
@@ -22,7 +22,6 @@ use super::zones::{ZONE, Zones};
 use super::{HEADLESS, SERVICE_NAME, SLICE_MANAGED_BY, SliceWriter, endpoint_slices, labels_of, services};
 use crate::framework::runner::{Controller, Requeue, keys_of, versions};
 use crate::pods::{on_node, pods};
-use crate::reachability::changes_cut_off;
 use crate::{Context, Error};
 
 const MANAGER: &str = "endpointslice-controller.k8s.io";
@@ -157,7 +156,7 @@ impl Controller for EndpointSlices {
                 // Endpoints require that the node exists, and contain its zone.
                 let zone = |node: &Stored| node.meta().label(ZONE).map(str::to_owned);
                 let moved = event.previous.as_ref().is_some_and(|previous| zone(previous) != zone(&event.current));
-                if event.kind != EventKind::Updated || moved || changes_cut_off(event) {
+                if event.kind != EventKind::Updated || moved || changes_readiness(event) {
                     keys.extend(on_node(state, &key.name).flat_map(|pod| self.selectors.selecting(pod)));
                 }
                 keys

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use super::*;
 
 mod failover;
+mod readiness;
 
 /// What runs on the machine `n1`. The other nodes are healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,7 +208,7 @@ async fn dead_node_has_replaceable_pods_evicted_at_once_and_the_others_after_fiv
     scene.set(Machine::Dead);
     pass(4).await;
     assert_eq!(scene.ready(), ["Unknown", "NodeStatusUnknown"]);
-    assert_eq!(scene.state(&scene.web), "unready");
+    assert_eq!(kept.each_ref().map(|pod| scene.state(pod)), ["unready"; 4]);
     pass(2).await;
     assert_eq!(scene.state(&scene.web), "evicted");
     assert!(scene.has_event("EvictionDeferred", "it has no controller"));
