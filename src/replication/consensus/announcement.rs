@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::network::{Request, Response};
@@ -24,7 +25,7 @@ impl Consensus {
             // It would hear it, too.
             return Err(Error::Refused("a master is being removed: wait until that has finished".into()));
         }
-        let members = inner.raft.metrics().borrow().membership_config.clone();
+        let members = inner.raft.metrics().borrow_watched().membership_config.clone();
         let mut obstacles = Vec::new();
         for (id, member) in members.membership().nodes().filter(|(id, _)| **id != inner.id) {
             let (peer, deadline) = (inner.peers.get(*id, &member.peer), Instant::now() + DEADLINE);

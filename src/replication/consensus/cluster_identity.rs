@@ -49,7 +49,7 @@ pub fn assign_to_cluster(storage: &Storage, cluster: &str, members: &[Member]) -
 fn with_addresses(known: &openraft::Membership<u64, Member>, members: &[Member]) -> openraft::Membership<u64, Member> {
     let now = |old: &Member| members.iter().find(|member| member.name == old.name).unwrap_or(old).clone();
     let nodes: BTreeMap<u64, Member> = known.nodes().map(|(id, old)| (*id, now(old))).collect();
-    openraft::Membership::new(known.get_joint_config().clone(), nodes)
+    crate::types::members(known.get_joint_config().clone(), nodes)
 }
 
 #[cfg(test)]
@@ -57,7 +57,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use database::Owner;
-    use openraft::CommittedLeaderId;
 
     use super::*;
     use crate::types::LogId;
@@ -70,8 +69,8 @@ mod tests {
     fn address_rewrite_updates_log_and_applied_membership_and_drops_the_snapshot() {
         let folder = tempfile::tempdir().unwrap();
         let storage = Storage::open(folder.path()).unwrap();
-        let at = |index: u64| LogId::new(CommittedLeaderId::new(1, 7), index);
-        let old = openraft::Membership::new(
+        let at = |index: u64| LogId::new_term_index(1, index);
+        let old = crate::types::members(
             vec![BTreeSet::from([7]), BTreeSet::from([7, 8])],
             BTreeMap::from([(7, member("a", 10)), (8, member("b", 20)), (9, member("elsewhere", 30))]),
         );

@@ -9,8 +9,9 @@ use base::metrics::Exposition;
 use base::{Ending, Shutdown, Stopping, TaskGroup};
 use database::{Closed, Corruption, Owner, Storage};
 use futures::future::BoxFuture;
-use openraft::error::{InitializeError, RaftError};
-use openraft::{Config, SnapshotPolicy};
+use openraft::errors::{InitializeError, RaftError};
+use openraft::rt::WatchReceiver;
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use state::{Command, Revision, State};
 use store::{Liveness, Replica};
 use tokio::sync::watch;
@@ -37,15 +38,21 @@ use crate::proposer::read_index::{self, Reads};
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::LogStore;
 use crate::raft_storage::snapshot_policy::Policy;
+use crate::raft_storage::snapshot_receiver::SnapshotReceiver;
 use crate::raft_storage::state_machine::StateMachine;
 use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
 use crate::rollback::{Halt, Handles, Mark, Monitor, interrupted_install};
-use crate::types::{LogId, Membership, Metrics, Payload, Raft};
+use crate::types::{LogId, Membership, MetricsReceiver, Payload, Raft, submit};
 use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, removal, search, status};
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
+/// openraft refuses writes once a quorum's last answer is older than this. Slow disks and links must not reach it:
+/// `tenure` decides when the quorum is lost, and `election` when a follower may vote.
+const OPENRAFT_LEASE: Duration = Duration::from_secs(3_600);
+/// Interval between checks for a membership that is not committed yet.
+const MEMBERS_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Consensus of one master. Dropping it stops everything at once, as a crash would.
 pub struct Consensus {
@@ -90,8 +97,6 @@ pub struct Inner {
     pub commit_hints: CommitHints,
     /// Held during a membership change, because only one may be under way.
     pub membership_change: tokio::sync::Mutex<()>,
-    /// A leader that transfers its leadership sends no heartbeats.
-    pub heartbeats_paused: AtomicBool,
     /// This master is stopping and transfers its leadership. It leads again only when no other master does.
     pub transferring: AtomicBool,
     /// The disk of this master is nearly full.
@@ -171,13 +176,13 @@ impl Consensus {
         };
         let loaded_index = *applied.borrow();
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
+        let receiver = SnapshotReceiver::new(storage.snapshots().clone());
         let log = LogStore::new(
             options.id,
             options.limits,
             storage,
             writer.clone(),
             Arc::clone(&durability),
-            applied.clone(),
             monitor.save_before_vote(),
         );
         let caller = Caller {
@@ -193,10 +198,8 @@ impl Consensus {
         let (peers, followers) = (Peers::new(caller, scope.stopping()), Arc::<Followers>::default());
         let snapshot_chunk_bytes = Arc::new(AtomicU64::new(options.limits.snapshot_chunk_bytes));
         let network = Network {
-            id: options.id,
             peers: Arc::clone(&peers),
             durability: Arc::clone(&durability),
-            log: log.appended(),
             counters: Arc::clone(&counters),
             heartbeat: options.timers.heartbeat,
             snapshot_chunk_bytes: Arc::clone(&snapshot_chunk_bytes),
@@ -204,10 +207,9 @@ impl Consensus {
             monitor: Arc::clone(&monitor),
             findings: Arc::clone(&findings),
             followers: Arc::clone(&followers),
-            stopping: scope.stopping(),
         };
         let config = raft_config(&options)?;
-        let raft = Raft::new(options.id, Arc::new(config), network, log.clone(), machine)
+        let raft = Raft::new(options.id, Arc::new(config), network.clone(), log.clone(), machine)
             .await
             .map_err(|error| Error::Stopped(error.to_string()))?;
         // Once openraft has answered, its metrics show what is on disk.
@@ -217,7 +219,7 @@ impl Consensus {
             let _ = timeout(STOP_DEADLINE, raft.shutdown()).await;
             return Err(error);
         }
-        let handles = Arc::new(Handles { raft: raft.clone(), log: log.clone(), writer });
+        let handles = Arc::new(Handles { raft: raft.clone(), log: log.clone(), writer, snapshots: receiver });
         monitor.attach(&handles);
         let (reads, reads_queue) = Reads::new();
         let (forwarder, forward_queue) = Forwarder::new();
@@ -250,7 +252,6 @@ impl Consensus {
             forwarder,
             commit_hints: CommitHints::default(),
             membership_change: tokio::sync::Mutex::default(),
-            heartbeats_paused: AtomicBool::default(),
             transferring: AtomicBool::default(),
             disk_pressure: AtomicBool::default(),
             handover: Mutex::default(),
@@ -269,17 +270,16 @@ impl Consensus {
             on_long_frame: Box::new(move |id| receiving.upgrade().iter().for_each(|inner| inner.record_long_frame(id))),
         });
         let fatal = options.fatal;
-        let (on_fatal, metrics) = (Arc::clone(&fatal), inner.raft.metrics());
+        let (on_fatal, metrics, durability) = (Arc::clone(&fatal), inner.raft.metrics(), Arc::clone(&inner.durability));
         let tasks = TaskGroup::new("consensus").within(&scope.stopping()).on_fatal(move |name, ending| match ending {
             Ending::Failed(reason) => on_fatal(format!("the task {name} failed: {reason}")),
             Ending::Panicked(message) => on_fatal(format!("the task {name} panicked: {message}")),
             // They all run for as long as openraft does.
-            Ending::Finished | Ending::Aborted => on_fatal(stop_reason(&metrics)),
+            Ending::Finished | Ending::Aborted => on_fatal(stop_reason(&metrics, &durability)),
         });
         tasks.spawn_critical("peers", server::serve(server, options.listener));
         tasks.spawn_critical("rollback", Arc::clone(&inner.monitor).run(handles));
         tasks.spawn_critical("leadership", tenure::run(Arc::clone(&inner)));
-        tasks.spawn_critical("heartbeats", tenure::heartbeats(Arc::clone(&inner)));
         tasks.spawn_critical("election", election::run(Arc::clone(&inner)));
         tasks.spawn_critical("leader-probe", election::probe_leader(Arc::clone(&inner)));
         tasks.spawn_critical("connectivity", connectivity::run(Arc::clone(&inner)));
@@ -289,7 +289,7 @@ impl Consensus {
             let (raft, peers) = (inner.raft.clone(), Arc::clone(&inner.peers));
             tasks.spawn_critical("search", search::run(inner.id, raft, peers, options.other_masters));
         }
-        tasks.spawn_critical("reads", read_index::run(Arc::clone(&inner), reads_queue));
+        tasks.spawn_critical("reads", read_index::run(Arc::clone(&inner), network, reads_queue));
         let hints = commit_hints::run(inner.commit_hints.clone(), inner.id, inner.raft.clone(), inner.applied.clone());
         tasks.spawn_critical("commit-hints", hints);
         tasks.spawn_critical("forward", forward::run(Arc::clone(&inner), forward_queue));
@@ -301,7 +301,7 @@ impl Consensus {
         );
         tasks.spawn_critical("comparison", inner.comparison().run());
         tasks.spawn_critical("scrub", scrub.run());
-        tasks.spawn("watchdog", watchdog(inner.raft.clone(), fatal));
+        tasks.spawn("watchdog", watchdog(inner.raft.clone(), Arc::clone(&inner.durability), fatal));
         Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed, corruption }), replica))
     }
 
@@ -388,11 +388,14 @@ impl Consensus {
 
     /// Waits until the members or the cluster level differ from those of `known`.
     pub async fn masters_changed(&self, known: &LastKnown) {
-        let mut metrics = self.inner.raft.server_metrics();
+        // On a follower all of openraft's metrics change with each append, so they are not waited for.
+        let (metrics, mut applied) = (self.inner.raft.server_metrics(), self.inner.applied_membership.clone());
         let members = async {
-            if metrics.wait_for(|seen| !seen.membership_config.nodes().eq(&known.members)).await.is_err() {
-                // Consensus has ended.
-                std::future::pending().await
+            while metrics.borrow_watched().membership_config.nodes().eq(&known.members) {
+                if matches!(timeout(MEMBERS_CHECK_EVERY, applied.changed()).await, Ok(Err(_))) {
+                    // Consensus has ended.
+                    std::future::pending().await
+                }
             }
         };
         // The highest level cannot change, so writes wake nobody.
@@ -453,7 +456,7 @@ impl Consensus {
 
     /// Whether the disks of so many masters are nearly full that the others would be no quorum.
     pub fn cluster_has_disk_pressure(&self) -> bool {
-        let seen = self.inner.raft.metrics().borrow().membership_config.clone();
+        let seen = self.inner.raft.metrics().borrow_watched().membership_config.clone();
         let pressure = |id: u64| match id == self.inner.id {
             true => self.inner.disk_pressure.load(Ordering::SeqCst),
             false => self.inner.peers.has_disk_pressure(id),
@@ -473,7 +476,7 @@ impl Consensus {
             return Err(store::Error::Unavailable("this master is not the leader".into()));
         }
         let payload = Payload::new(Command::Compact { until }).map_err(Error::from)?;
-        let written = self.inner.raft.client_write_ff(payload).await;
+        let written = submit(&self.inner.raft, payload).await;
         let written = written.map_err(|error| store::Error::Unavailable(error.to_string()))?;
         match timeout(store::DEADLINE, written).await {
             Ok(Ok(Ok(_))) => Ok(()),
@@ -484,7 +487,7 @@ impl Consensus {
 
     /// What a cluster could go on from, as of now. Cheap: the state is shared.
     pub fn remains(&self) -> Remains {
-        let metrics = self.inner.raft.metrics().borrow().clone();
+        let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         Remains {
             state: State::clone(&self.inner.replica.current()),
@@ -521,7 +524,7 @@ impl Consensus {
 
     /// The API URLs of all members; cheap enough for every heartbeat of a node.
     pub fn api_urls(&self) -> Vec<String> {
-        let config = Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        let config = Arc::clone(&self.inner.raft.metrics().borrow_watched().membership_config);
         config.membership().nodes().map(|(_, member)| member.api.clone()).collect()
     }
 
@@ -600,13 +603,13 @@ impl Inner {
     }
 
     pub fn last_known(&self) -> LastKnown {
-        let committed = self.raft.metrics().borrow().last_applied;
-        let seen = self.raft.server_metrics().borrow().clone();
+        let committed = self.raft.metrics().borrow_watched().last_applied;
+        let seen = self.raft.server_metrics().borrow_watched().clone();
         LastKnown {
             cluster: self.cluster.clone(),
             level: self.replica.shared().level(),
             members: seen.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect(),
-            progress: Mark { term: seen.vote.leader_id().get_term(), committed },
+            progress: Mark { term: seen.vote.leader_id.term, committed },
             span: self.monitor.span(),
         }
     }
@@ -627,7 +630,7 @@ impl Inner {
     /// The connection to a member.
     pub fn peer(&self, id: u64) -> Option<Arc<Peer>> {
         let metrics = self.raft.metrics();
-        let seen = metrics.borrow();
+        let seen = metrics.borrow_watched();
         let member = seen.membership_config.membership().get_node(&id)?;
         Some(self.peers.get(id, &member.peer))
     }
@@ -635,7 +638,7 @@ impl Inner {
     /// How many masters with a vote answer, this one included, and how many there are; during a change of voters of those, the old
     /// ones or the new ones, that lack more.
     fn answering(&self) -> (usize, usize) {
-        let members = self.raft.metrics().borrow().membership_config.clone();
+        let members = self.raft.metrics().borrow_watched().membership_config.clone();
         let answers = |id: &&u64| **id == self.id || self.peers.is_alive(**id);
         let configs = members.membership().get_joint_config().iter();
         let counts = configs.map(|voters| (voters.iter().filter(answers).count(), voters.len()));
@@ -651,7 +654,7 @@ impl Inner {
     }
 
     fn missing_after_rollback(&self, answering: usize, voters: usize) -> Option<String> {
-        let members = self.raft.metrics().borrow().membership_config.clone();
+        let members = self.raft.metrics().borrow_watched().membership_config.clone();
         let answers = |id: &u64| *id == self.id || self.peers.is_alive(*id);
         let abstaining =
             members.membership().voter_ids().filter(|id| answers(id) && self.monitor.condition(*id).rolled_back);
@@ -667,7 +670,7 @@ impl Inner {
 
     /// Log id of the last entry, as openraft last reported it.
     pub fn last_log_id(&self) -> Option<LogId> {
-        self.raft.data_metrics().borrow().last_log
+        self.raft.data_metrics().borrow_watched().last_log
     }
 
     /// Ends the tenure because this master stops.
@@ -683,7 +686,7 @@ impl Inner {
 /// Fails if the log has another address for this master, and it still runs there. To be called before this process accepts
 /// connections, so that whoever answers is another one.
 async fn check_not_cloned(raft: &Raft, peers: &Peers, monitor: &Monitor) -> Result<(), Error> {
-    let seen = raft.metrics().borrow().clone();
+    let seen = raft.metrics().borrow_watched().clone();
     let in_log = seen.membership_config.membership().get_node(&seen.id);
     let Some(original) = in_log.filter(|member| member.peer != peers.process().address) else { return Ok(()) };
     // An older release accepts the connection; a newer one refuses it, and so learns of the clone.
@@ -702,30 +705,33 @@ fn is_removed(inner: &Inner, id: u64) -> bool {
 
 /// Ends the process when openraft has stopped: after a disk error it answers nothing, and this master must not look
 /// healthy.
-async fn watchdog(raft: Raft, fatal: Arc<dyn Fn(String) + Send + Sync>) {
+async fn watchdog(raft: Raft, durability: Arc<Durability>, fatal: Arc<dyn Fn(String) + Send + Sync>) {
     // This channel closes with openraft's core. Unlike that of the metrics, it does not change with each entry.
-    let mut roles = raft.server_metrics();
-    while roles.changed().await.is_ok() {}
-    fatal(stop_reason(&raft.metrics()));
+    let mut votes = raft.watch_vote_progress();
+    while votes.changed().await.is_ok() {}
+    fatal(stop_reason(&raft.metrics(), &durability));
 }
 
 /// Why openraft has stopped.
-fn stop_reason(metrics: &watch::Receiver<Metrics>) -> String {
-    let error = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
+fn stop_reason(metrics: &MetricsReceiver, durability: &Durability) -> String {
+    let reported = || metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
+    let error = durability.failure().or_else(reported);
     format!("openraft has stopped: {}", error.as_deref().unwrap_or("its core task panicked; see the log above"))
 }
 
 fn raft_config(options: &Options) -> Result<Config, Error> {
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let lease = ms(options.timers.election_max);
+    let gap_max = lease.saturating_sub(2);
+    let heartbeat = ms(options.timers.heartbeat * 3 / 2).min(gap_max);
     let config = Config {
         cluster_name: options.cluster.clone(),
-        // openraft also takes this as the deadline of an append: nearly as long as its other rules allow. The
-        // heartbeats that keep a leader are sent by `leadership`.
-        heartbeat_interval: lease.saturating_sub(2),
+        heartbeat_interval: heartbeat,
+        // A follower that has just taken entries gets no heartbeat.
+        heartbeat_min_interval: Some((heartbeat / 3).min(gap_max - heartbeat)),
+        // The deadline of a request for a vote.
         election_timeout_min: lease.saturating_sub(1),
-        // For this long a follower votes for no other candidate.
-        election_timeout_max: lease,
+        election_timeout_max: lease.saturating_add(ms(OPENRAFT_LEASE)),
         // `LogStore` applies a lower limit.
         max_payload_entries: options.limits.append_entries.max(Limits::default().append_entries),
         // See `snapshot_policy`.
@@ -733,6 +739,13 @@ fn raft_config(options: &Options) -> Result<Config, Error> {
         max_in_snapshot_log_to_keep: u64::MAX,
         // See `election`.
         enable_elect: false,
+        enable_leader_restore: Some(false),
+        // A leader hands over before it is removed, and openraft's task for that would wake at each append.
+        removed_leader_step_down: StepDownPolicy::Never,
+        // A master could get the entry that removes it (see `membership`).
+        broadcast_submitted_on_append: Some(false),
+        // See `rollback`.
+        allow_log_reversion: Some(true),
         ..Config::default()
     };
     config.validate().map_err(|error| Error::Timers(error.to_string()))

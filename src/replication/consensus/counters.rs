@@ -33,7 +33,7 @@ pub struct Counters {
     pub proposals: AtomicU64,
     /// Transactions forwarded to another leader.
     pub forwarded: AtomicU64,
-    /// Appends that were answered by the response to a pipelined one.
+    /// Appends that were sent while an earlier one was in flight.
     pub pipelined: AtomicU64,
     /// Elections started.
     pub elections: AtomicU64,
@@ -45,7 +45,7 @@ pub struct Counters {
     pub snapshots_built: AtomicU64,
     /// Snapshots installed from a leader.
     pub snapshots_installed: AtomicU64,
-    /// Attempts to send a follower entries that it had acknowledged and lost.
+    /// Times a follower had lost entries that it had acknowledged.
     pub refills: AtomicU64,
     /// Comparisons in which a quorum had the digest of this master.
     pub comparisons: AtomicU64,
@@ -96,7 +96,7 @@ impl Counters {
             ("barque_raft_tenures", "Times this master became the leader", read(&self.tenures)),
             ("barque_raft_snapshots_built", "Snapshots built", read(&self.snapshots_built)),
             ("barque_raft_snapshots_installed", "Snapshots installed", read(&self.snapshots_installed)),
-            ("barque_raft_refills", "Attempts to send a follower entries that it has lost", read(&self.refills)),
+            ("barque_raft_refills", "Times a follower had lost acknowledged entries", read(&self.refills)),
             (
                 "barque_state_comparisons",
                 "Comparisons in which a quorum had this master's digest",

@@ -54,7 +54,7 @@ pub enum Content {
 pub fn vote(bytes: &[u8]) -> Result<Vote, Error> {
     let vote: types::Vote = formats::decode("the vote", bytes)?;
     let leader = vote.leader_id();
-    Ok(Vote { term: leader.get_term(), master: leader.voted_for().unwrap_or(0), won: vote.is_committed() })
+    Ok(Vote { term: leader.term, master: leader.voted_for, won: vote.is_committed() })
 }
 
 /// Decodes the log id at the beginning of a log entry, or that of the last purged entry.

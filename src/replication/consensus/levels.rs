@@ -1,5 +1,7 @@
 //! The level of the cluster among its masters: it is raised only when all of them know the next one.
 
+use openraft::rt::WatchReceiver;
+
 use crate::{Consensus, Error, membership};
 
 /// Why the level cannot be raised yet, a reason for each master that is in the way. `masters` are names with the newest
@@ -25,7 +27,7 @@ impl Consensus {
         membership::check_leader(inner)?;
         let _turn = inner.membership_change.lock().await;
         let known = |id: u64| if id == inner.id { Some(state::level::known()) } else { inner.peers.level(id) };
-        let members = inner.raft.metrics().borrow().membership_config.clone();
+        let members = inner.raft.metrics().borrow_watched().membership_config.clone();
         let masters: Vec<_> =
             members.membership().nodes().map(|(id, member)| (member.name.clone(), known(*id))).collect();
         let obstacles = obstacles(&masters, level);

@@ -6,7 +6,7 @@
 //! leader writes it into the log.
 //!
 //! The entry that takes a master's vote must not be in that master's log. If the others then lacked the entry, they could
-//! need its vote, which it would deny to their shorter logs; and openraft lets no master stand for election that is no
+//! need its vote, which it would deny to their shorter logs; and no master stands for election that is no
 //! voter by its own log. So a leader hands over before it is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use openraft::ChangeMembers;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::rt::WatchReceiver;
+use openraft::{ChangeMembers, EntryPayload, Precondition};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
@@ -25,7 +25,7 @@ use crate::network::peer::CLONE_MARK;
 use crate::network::{CallError, Request, Response};
 use crate::quorum::is_quorum;
 use crate::rollback::Halt;
-use crate::types::Metrics;
+use crate::types::{Members, Metrics};
 use crate::{Error, Member, removal, replacement};
 
 /// Most entries that a learner may lack when it is promoted: what a busy leader writes within about one heartbeat.
@@ -89,7 +89,7 @@ fn remaining_without(view: &View, id: u64, is_removed: bool) -> Option<BTreeSet<
 /// The master to which this leader must hand over before it loses its vote. One that cannot reach a majority of the
 /// remaining voters would only hand back.
 async fn successor_before_removal(inner: &Inner) -> Option<u64> {
-    let seen = inner.raft.metrics().borrow().clone();
+    let seen = inner.raft.metrics().borrow_watched().clone();
     let view = view(inner, &seen);
     let remaining = remaining_without(&view, inner.id, left_over(inner).contains(&inner.id))?;
     for candidate in remaining.intersection(&view.caught_up) {
@@ -127,12 +127,12 @@ fn may_remove(view: &View, id: u64) -> Result<(), Error> {
 /// counts as alive elsewhere.
 pub async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
     check_leader(inner)?;
-    let seen = inner.raft.metrics().borrow().clone();
+    let seen = inner.raft.metrics().borrow_watched().clone();
     let mut view = view(inner, &seen);
     may_remove(&view, id)?;
     let deadline = Instant::now() + ANSWER_DEADLINE;
     let asked = view.alive.iter().copied().filter(|other| *other != id).map(|other| async move {
-        let answers = match inner.peer(other).filter(|_| other != inner.id) {
+        let answers = match (other != inner.id).then(|| inner.peer(other)).flatten() {
             Some(peer) => peer.call(&Request::Ping, deadline).await.is_ok(),
             None => other == inner.id,
         };
@@ -146,7 +146,7 @@ pub async fn check_removal_now(inner: &Inner, id: u64) -> Result<(), Error> {
 /// As the leader: whether a master may be removed.
 fn check_removal(inner: &Inner, id: u64) -> Result<(), Error> {
     check_leader(inner)?;
-    let seen = inner.raft.metrics().borrow().clone();
+    let seen = inner.raft.metrics().borrow_watched().clone();
     may_remove(&view(inner, &seen), id)
 }
 
@@ -196,7 +196,7 @@ where
 
 /// The masters whose removal is recorded, and that are still members.
 pub fn left_over(inner: &Inner) -> BTreeSet<u64> {
-    let members = inner.raft.metrics().borrow().membership_config.clone();
+    let members = inner.raft.metrics().borrow_watched().membership_config.clone();
     removal::left_over(&inner.replica.current(), members.membership())
 }
 
@@ -230,7 +230,7 @@ pub async fn run(inner: Arc<Inner>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         {
-            let seen = metrics.borrow();
+            let seen = metrics.borrow_watched();
             let membership = seen.membership_config.membership();
             // Connections are opened before they are needed, and closed when the member is removed.
             for (id, member) in membership.nodes().filter(|(id, _)| **id != inner.id) {
@@ -257,7 +257,7 @@ pub async fn run(inner: Arc<Inner>) {
                 logged = reason;
             }
         }
-        let seen = metrics.borrow().clone();
+        let seen = metrics.borrow_watched().clone();
         let view = view(&inner, &seen);
         // The next round takes it out.
         if let Some(id) = replaced_learner(&view).filter(|id| !left_over(&inner).contains(id))
@@ -294,7 +294,8 @@ async fn record_replaced(inner: &Inner, view: &View, replaced: &[u64]) -> Result
 async fn take_out(inner: &Inner, id: u64) -> Result<(), Error> {
     let _turn = inner.membership_change.lock().await;
     check_removal_now(inner, id).await?;
-    let voter = inner.raft.metrics().borrow().membership_config.membership().voter_ids().any(|voter| voter == id);
+    let voter =
+        inner.raft.metrics().borrow_watched().membership_config.membership().voter_ids().any(|voter| voter == id);
     let gone = BTreeSet::from([id]);
     change(inner, if voter { ChangeMembers::RemoveVoters(gone) } else { ChangeMembers::RemoveNodes(gone) }).await
 }
@@ -338,7 +339,7 @@ pub async fn add_member_as_leader(inner: &Inner, id: u64, member: Member) -> Res
 
 /// Another member of this name that answers.
 fn running_namesake(inner: &Inner, id: u64, name: &str) -> Option<Member> {
-    let members = inner.raft.metrics().borrow().membership_config.clone();
+    let members = inner.raft.metrics().borrow_watched().membership_config.clone();
     let runs = |other: u64| other == inner.id || inner.peers.is_alive(other);
     let mut others = members.membership().nodes().filter(|(other, member)| **other != id && member.name == name);
     others.find(|(other, _)| runs(**other)).map(|(_, member)| member.clone())
@@ -426,7 +427,7 @@ fn outdated_address(inner: &Inner) -> MutexGuard<'_, Option<String>> {
 
 /// Announces the address of this master to all others; succeeds once the leader has accepted it.
 async fn announce_to_others(inner: &Inner, own: Member) -> Result<(), Error> {
-    let members = inner.raft.metrics().borrow().membership_config.clone();
+    let members = inner.raft.metrics().borrow_watched().membership_config.clone();
     let others = members.membership().nodes().filter(|(id, _)| **id != inner.id);
     let asked = others.map(|(id, member)| {
         let (peer, request) = (inner.peers.get(*id, &member.peer), Request::AddMember(inner.id, own.clone()));
@@ -461,21 +462,42 @@ async fn announce_to_others(inner: &Inner, own: Member) -> Result<(), Error> {
 
 /// A member, as in the log of this master.
 fn member_in_log(inner: &Inner, id: u64) -> Option<Member> {
-    inner.raft.metrics().borrow().membership_config.membership().get_node(&id).cloned()
+    inner.raft.metrics().borrow_watched().membership_config.membership().get_node(&id).cloned()
 }
 
-/// One membership change; the next one waits until it is applied here (see `durability`). Voters that are replaced are
+/// One membership change; the next one waits until it is applied here. Voters that are replaced are
 /// removed.
 async fn change(inner: &Inner, step: ChangeMembers<u64, Member>) -> Result<(), Error> {
-    let changed = timeout(CHANGE_DEADLINE, inner.raft.change_membership(step, false)).await;
-    match changed {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-            Err(Error::Unavailable(error.to_string()))
+    let current = inner.raft.metrics().borrow_watched().membership_config.clone();
+    let changed = async {
+        if let Some(joint) = joint_before(current.membership(), &step) {
+            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
+            inner.raft.append_membership(joint, EntryPayload::Blank, [unchanged]).await?;
         }
+        inner.raft.change_membership(step, false).await
+    };
+    match timeout(CHANGE_DEADLINE, changed).await {
+        Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(Error::Unavailable(error.to_string())),
         Err(_) => Err(Error::Unavailable("the membership change timed out".into())),
     }
+}
+
+/// The joint configuration that must be committed before `step`. openraft skips it if only one voter changes, and would
+/// then commit with a smaller quorum before any disk has the change. Pure.
+fn joint_before(current: &Members, step: &ChangeMembers<u64, Member>) -> Option<Members> {
+    let configs = current.get_joint_config();
+    let old = configs.last()?;
+    let new = match step {
+        ChangeMembers::ReplaceAllVoters(voters) => voters.clone(),
+        ChangeMembers::RemoveVoters(gone) => old - gone,
+        _ => return None,
+    };
+    let stays = |id: &u64| old.contains(id) || new.contains(id) || !configs.iter().any(|voters| voters.contains(id));
+    let members = current.nodes().filter(|(id, _)| stays(id)).map(|(id, member)| (*id, member.clone()));
+    let members: BTreeMap<u64, Member> = members.collect();
+    // openraft also refuses `step` itself if a voter is no member.
+    if configs.contains(&new) { None } else { Members::new(vec![old.clone(), new], members).ok() }
 }
 
 pub fn check_leader(inner: &Inner) -> Result<(), Error> {

@@ -1,8 +1,7 @@
 //! Options of consensus: identity, network, timers and snapshots.
 //!
 //! Longer timers delay failover, and do not make slower disks work. Shorter ones (a heartbeat of 30 ms) keep no stable
-//! leader when an fsync takes 100 ms. openraft's own heartbeats are not used: their interval is the append timeout,
-//! which must be long on busy machines.
+//! leader when an fsync takes 100 ms.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use database::{Batch, Durability, Owner, Storage};
 use identity::Epoch;
 use objects::records::removed_masters;
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use state::{Change, Command, Origin, RequestId, State, Transaction};
 
 use crate::raft_storage::state_machine::{self, Applied};
@@ -89,7 +89,7 @@ impl Remains {
             state,
             unapplied,
             last,
-            voted: vote.map_or(0, |vote| vote.leader_id().get_term()),
+            voted: vote.map_or(0, |vote| vote.leader_id.term),
         })
     }
 
@@ -121,8 +121,8 @@ impl Remains {
         }
         self.state.go_on_from(by_time.max(self.state.revision().0.max(seen).saturating_add(REVISIONS_SKIPPED)));
         let (term, index) = (self.last.0.max(self.voted) + 1, self.last.1 + 1);
-        let last = LogId::new(CommittedLeaderId::new(term, owner.id), index);
-        let alone = openraft::Membership::new(vec![BTreeSet::from([owner.id])], BTreeMap::from([(owner.id, member)]));
+        let last = LogId::new_term_index(term, index);
+        let alone = crate::types::members(vec![BTreeSet::from([owner.id])], BTreeMap::from([(owner.id, member)]));
         let applied = Applied { last: Some(last), membership: Membership::new(Some(last), alone) };
         let rows = self.state.rows().map(|row| {
             let row = row?;
@@ -171,9 +171,9 @@ mod tests {
         let storage = Storage::open(&folder.path().join("data")).unwrap();
         let owner = Owner { cluster: "c".into(), id: 1 };
         storage.claim(&owner).unwrap();
-        let at = |index: u64| LogId::new(CommittedLeaderId::new(3, 1), index);
+        let at = |index: u64| LogId::new_term_index(3, index);
         let members = BTreeMap::from([(1, member("a")), (2, member("b")), (3, member("c"))]);
-        let three = openraft::Membership::new(vec![BTreeSet::from([1, 2, 3])], members);
+        let three = crate::types::members(vec![BTreeSet::from([1, 2, 3])], members);
         let mut batch = Batch::new();
         let payloads =
             [EntryPayload::Membership(three), EntryPayload::Normal(create("a")), EntryPayload::Normal(create("bc"))];

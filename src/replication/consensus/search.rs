@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use openraft::rt::WatchReceiver;
 use tracing::info;
 
 use crate::Member;
@@ -21,7 +22,7 @@ const SEARCH_EVERY: Duration = Duration::from_secs(1);
 pub async fn run(own: u64, raft: Raft, peers: Arc<Peers>, addresses: Vec<String>) {
     loop {
         tokio::time::sleep(SEARCH_EVERY).await;
-        let members = raft.metrics().borrow().membership_config.clone();
+        let members = raft.metrics().borrow_watched().membership_config.clone();
         let silent = members.membership().nodes().filter(|(id, _)| **id != own && !peers.is_alive(**id));
         join_all(silent.map(|(id, member)| look_for(&peers, *id, member, &addresses))).await;
     }

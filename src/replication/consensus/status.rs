@@ -2,6 +2,7 @@
 
 use std::sync::PoisonError;
 
+use openraft::rt::WatchReceiver;
 use serde::Serialize;
 
 use crate::consensus::Inner;
@@ -114,7 +115,7 @@ pub struct Status {
 pub fn status(inner: &Inner) -> Status {
     use openraft::ServerState;
 
-    let seen = inner.raft.metrics().borrow().clone();
+    let seen = inner.raft.metrics().borrow_watched().clone();
     let leadership = *inner.leadership.borrow();
     let (leader, token) = match leadership {
         Leadership::Leader { token } => (Some(inner.id), Some(token.0)),

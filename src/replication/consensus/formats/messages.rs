@@ -1,14 +1,12 @@
 //! Raft's requests and responses.
 
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use super::Format;
-use super::records::{EntryLayout, LogIdLayout, SnapshotHeaderLayout, VoteLayout};
-use crate::types::TypeConfig;
+use super::records::{EntryLayout, LogIdLayout, SnapshotHeader, VoteLayout};
+use crate::formats;
+use crate::types::{LogId, TypeConfig, Vote};
 
 #[derive(Serialize, Deserialize)]
 pub struct AppendLayout {
@@ -46,7 +44,7 @@ pub struct VoteRequestLayout {
     last_log_id: Option<LogIdLayout>,
 }
 
-impl Format for VoteRequest<u64> {
+impl Format for VoteRequest<TypeConfig> {
     type Layout = VoteRequestLayout;
 
     fn to_layout(&self) -> VoteRequestLayout {
@@ -54,7 +52,7 @@ impl Format for VoteRequest<u64> {
     }
 
     fn from_layout(layout: VoteRequestLayout) -> Self {
-        Self { vote: Format::from_layout(layout.vote), last_log_id: Format::from_layout(layout.last_log_id) }
+        Self::new(Format::from_layout(layout.vote), Format::from_layout(layout.last_log_id))
     }
 }
 
@@ -65,7 +63,7 @@ pub struct VoteResponseLayout {
     last_log_id: Option<LogIdLayout>,
 }
 
-impl Format for VoteResponse<u64> {
+impl Format for VoteResponse<TypeConfig> {
     type Layout = VoteResponseLayout;
 
     fn to_layout(&self) -> VoteResponseLayout {
@@ -85,82 +83,22 @@ impl Format for VoteResponse<u64> {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-pub enum AppendResponseLayout {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppendResponse {
     Success,
-    PartialSuccess(Option<LogIdLayout>),
+    PartialSuccess(#[serde(with = "formats")] Option<LogId>),
     Conflict,
-    HigherVote(VoteLayout),
+    HigherVote(#[serde(with = "formats")] Vote),
 }
 
-impl Format for AppendEntriesResponse<u64> {
-    type Layout = AppendResponseLayout;
-
-    fn to_layout(&self) -> AppendResponseLayout {
-        match self {
-            Self::Success => AppendResponseLayout::Success,
-            Self::PartialSuccess(last) => AppendResponseLayout::PartialSuccess(last.to_layout()),
-            Self::Conflict => AppendResponseLayout::Conflict,
-            Self::HigherVote(vote) => AppendResponseLayout::HigherVote(vote.to_layout()),
-        }
-    }
-
-    fn from_layout(layout: AppendResponseLayout) -> Self {
-        match layout {
-            AppendResponseLayout::Success => Self::Success,
-            AppendResponseLayout::PartialSuccess(last) => Self::PartialSuccess(Format::from_layout(last)),
-            AppendResponseLayout::Conflict => Self::Conflict,
-            AppendResponseLayout::HigherVote(vote) => Self::HigherVote(Format::from_layout(vote)),
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct ChunkLayout {
-    vote: VoteLayout,
-    meta: SnapshotHeaderLayout,
-    offset: u64,
-    data: Vec<u8>,
-    done: bool,
-}
-
-impl Format for InstallSnapshotRequest<TypeConfig> {
-    type Layout = ChunkLayout;
-
-    fn to_layout(&self) -> ChunkLayout {
-        ChunkLayout {
-            vote: self.vote.to_layout(),
-            meta: self.meta.to_layout(),
-            offset: self.offset,
-            data: self.data.clone(),
-            done: self.done,
-        }
-    }
-
-    fn from_layout(layout: ChunkLayout) -> Self {
-        Self {
-            vote: Format::from_layout(layout.vote),
-            meta: Format::from_layout(layout.meta),
-            offset: layout.offset,
-            data: layout.data,
-            done: layout.done,
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct ChunkResponseLayout {
-    vote: VoteLayout,
-}
-
-impl Format for InstallSnapshotResponse<u64> {
-    type Layout = ChunkResponseLayout;
-
-    fn to_layout(&self) -> ChunkResponseLayout {
-        ChunkResponseLayout { vote: self.vote.to_layout() }
-    }
-
-    fn from_layout(layout: ChunkResponseLayout) -> Self {
-        Self { vote: Format::from_layout(layout.vote) }
-    }
+/// A part of a snapshot. The response is the receiver's vote.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Chunk {
+    #[serde(with = "formats")]
+    pub vote: Vote,
+    #[serde(with = "formats")]
+    pub header: SnapshotHeader,
+    pub offset: u64,
+    pub data: Vec<u8>,
+    pub done: bool,
 }

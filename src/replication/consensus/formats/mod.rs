@@ -10,6 +10,8 @@ mod messages;
 mod records;
 mod remote_error;
 
+pub use messages::{AppendResponse, Chunk};
+pub use records::SnapshotHeader;
 pub use remote_error::RemoteError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{CommittedLeaderId, EntryPayload, LeaderId, SnapshotMeta};
+use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
 use super::Format;
-use crate::types::{Entry, LogId, Member, Membership, NO_MASTER, Payload, Vote};
+use crate::types::{Entry, LogId, Member, Membership, Meta, NO_MASTER, Payload, Vote};
 
 /// Also stored as JSON, in [`crate::LastKnown`].
 #[derive(Serialize, Deserialize)]
@@ -24,7 +24,7 @@ impl Format for LogId {
     }
 
     fn from_layout(layout: LogIdLayout) -> Self {
-        Self::new(CommittedLeaderId::new(layout.term, NO_MASTER), layout.index)
+        Self::new_term_index(layout.term, layout.index)
     }
 }
 
@@ -40,11 +40,12 @@ impl Format for Vote {
     type Layout = VoteLayout;
 
     fn to_layout(&self) -> VoteLayout {
-        VoteLayout { term: self.leader_id.term, candidate: self.leader_id.voted_for, has_won: self.committed }
+        let candidate = (*self != Self::new(0, NO_MASTER)).then_some(self.leader_id.voted_for);
+        VoteLayout { term: self.leader_id.term, candidate, has_won: self.committed }
     }
 
     fn from_layout(layout: VoteLayout) -> Self {
-        Self { leader_id: LeaderId { term: layout.term, voted_for: layout.candidate }, committed: layout.has_won }
+        Self { committed: layout.has_won, ..Self::new(layout.term, layout.candidate.unwrap_or(NO_MASTER)) }
     }
 }
 
@@ -63,7 +64,7 @@ impl Format for openraft::Membership<u64, Member> {
     }
 
     fn from_layout(layout: MembersLayout) -> Self {
-        Self::new(layout.voters, layout.members)
+        crate::types::members(layout.voters, layout.members)
     }
 }
 
@@ -127,22 +128,38 @@ pub struct SnapshotHeaderLayout {
     snapshot_id: String,
 }
 
-impl Format for SnapshotMeta<u64, Member> {
+/// The beginning of a snapshot's file, and of each of its chunks.
+#[derive(Debug, Clone)]
+pub struct SnapshotHeader {
+    pub meta: Meta,
+    /// Tells one transfer from another.
+    pub id: String,
+}
+
+impl SnapshotHeader {
+    /// With a new id.
+    pub fn new(meta: Meta) -> Self {
+        let index = meta.last_log_id.map_or(0, |id| id.index);
+        Self { meta, id: format!("{index}-{}", base::random::suffix(8)) }
+    }
+}
+
+impl Format for SnapshotHeader {
     type Layout = SnapshotHeaderLayout;
 
     fn to_layout(&self) -> SnapshotHeaderLayout {
         SnapshotHeaderLayout {
-            last_log_id: self.last_log_id.to_layout(),
-            last_membership: self.last_membership.to_layout(),
-            snapshot_id: self.snapshot_id.clone(),
+            last_log_id: self.meta.last_log_id.to_layout(),
+            last_membership: self.meta.last_membership.to_layout(),
+            snapshot_id: self.id.clone(),
         }
     }
 
     fn from_layout(layout: SnapshotHeaderLayout) -> Self {
-        Self {
+        let meta = Meta {
             last_log_id: Format::from_layout(layout.last_log_id),
             last_membership: Format::from_layout(layout.last_membership),
-            snapshot_id: layout.snapshot_id,
-        }
+        };
+        Self { meta, id: layout.snapshot_id }
     }
 }

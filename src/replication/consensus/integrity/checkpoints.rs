@@ -46,13 +46,11 @@ impl Checkpoints {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     #[test]
     fn digest_is_known_only_for_recent_entries_of_the_same_term() {
-        let at = |term, index| LogId::new(CommittedLeaderId::new(term, 1), index);
+        let at = LogId::new_term_index;
         let (checkpoints, last) = (Checkpoints::default(), CHECKPOINTS_MAX as u64 + 1);
         (1..=last).for_each(|index| checkpoints.record(at(3, index), 10 * index));
         let found = [at(3, 1), at(3, 2), at(4, 2), at(3, last + 1)].map(|entry| checkpoints.digest_at(entry));

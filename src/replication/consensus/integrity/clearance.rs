@@ -41,7 +41,7 @@ impl LastKnown {
     pub fn update_from(&mut self, storage: &Storage) {
         let vote = storage.vote().ok().flatten().and_then(|bytes| formats::decode::<Vote>("the vote", &bytes).ok());
         let committed = load_applied(storage).ok().and_then(|applied| applied.last);
-        self.progress = self.progress.merge(Mark { term: vote.map_or(0, |it| it.leader_id().get_term()), committed });
+        self.progress = self.progress.merge(Mark { term: vote.map_or(0, |it| it.leader_id.term), committed });
         self.span = self.span.into_iter().chain(stored_span(storage, &self.cluster)).max_by_key(|span| span.last);
     }
 
@@ -119,13 +119,11 @@ pub fn decide(id: u64, address: &str, own: &LastKnown, answers: &BTreeMap<u64, A
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
     use crate::types::LogId;
 
     fn mark(term: u64, index: u64) -> Mark {
-        Mark { term, committed: Some(LogId::new(CommittedLeaderId::new(term, 1), index)) }
+        Mark { term, committed: Some(LogId::new_term_index(term, index)) }
     }
 
     /// The decision for master 3 of three, after a change to the answers of the leader and the follower.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use store::Replica;
 use tokio::time::Instant;
 use tracing::warn;
@@ -58,7 +59,7 @@ impl Comparison {
 
     /// Returns the reason if this master must halt.
     async fn round(&self, samples: &[Checkpoint]) -> Option<String> {
-        let config = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let config = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let (members, voters) = (config.membership(), config.membership().get_joint_config());
         // Before the others are asked: of two damaged masters, at least one then learns of the other.
         let own_damage = self.findings.damage(self.id);
@@ -128,14 +129,12 @@ fn others_have_quorum(voters: &[BTreeSet<u64>], round: &Round, answers: &BTreeMa
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     /// Master 1 has the digests 20 and 10 at the entries 2 and 1; the others answer in the order of their ids, with 0
     /// for none.
     fn round(voters: &[u64], answers: &[[u64; 2]]) -> Round {
-        let samples = [2, 1].map(|index| (LogId::new(CommittedLeaderId::new(3, 1), index), 10 * index));
+        let samples = [2, 1].map(|index| (LogId::new_term_index(3, index), 10 * index));
         let answer = |digests: &[u64; 2]| Digests {
             digests: digests.iter().map(|digest| Some(*digest).filter(|digest| *digest > 0)).collect(),
             ..Digests::default()

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -168,7 +169,7 @@ async fn offer_of(inner: &Inner, id: u64) -> Option<(u64, Offer)> {
 
 /// The voters with which this master has working connections in both directions, and itself.
 pub fn connected_voters(inner: &Inner) -> BTreeSet<u64> {
-    let members = inner.raft.metrics().borrow().membership_config.clone();
+    let members = inner.raft.metrics().borrow_watched().membership_config.clone();
     members.membership().voter_ids().filter(|id| *id == inner.id || inner.peers.is_well_connected(*id)).collect()
 }
 
@@ -183,7 +184,8 @@ pub async fn connected_voters_of(inner: &Inner, id: u64) -> Option<BTreeSet<u64>
 }
 
 fn links(inner: &Inner, tenure: &Tenure) -> Links {
-    let voters: BTreeSet<u64> = inner.raft.metrics().borrow().membership_config.membership().voter_ids().collect();
+    let voters: BTreeSet<u64> =
+        inner.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect();
     let is_receiving = |id: &u64| inner.followers.get(*id, tenure.vote).is_receiving_snapshot();
     let is_busy = |id: &u64| inner.peers.last_keepalive(*id).is_some_and(|at| at.elapsed() < inner.timers.grace());
     Links {

@@ -6,7 +6,7 @@
 //! when the connection to the leader has closed: then the silence counts from its last message. If its process has ended,
 //! the pre-vote begins at once (`leader_exit`).
 //!
-//! openraft 0.9 has no pre-vote and randomizes its timeout only once, so its timer is not used. A denied pre-vote
+//! openraft's timer and pre-vote know none of this, so they are not used. A denied pre-vote
 //! returns the other master's term, which the candidate adopts before it retries: newer terms and longer logs cannot
 //! block elections.
 
@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::ServerState;
 use openraft::raft::VoteRequest;
+use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info};
 
@@ -88,12 +89,12 @@ pub async fn run(inner: Arc<Inner>) {
     loop {
         restore_term(&inner).await;
         let now = Instant::now();
-        if inner.transferring.load(Ordering::SeqCst) && metrics.borrow().state == ServerState::Leader {
+        if inner.transferring.load(Ordering::SeqCst) && metrics.borrow_watched().state == ServerState::Leader {
             not_before = now + 2 * lease;
         }
         let has_exited = inner.leader_has_exited();
         let due = not_before.max(if has_exited { now } else { inner.leader_silent_since() + wait });
-        let mut step = decide(&metrics.borrow(), inner.id, due, now, inner.timers.heartbeat);
+        let mut step = decide(&metrics.borrow_watched(), inner.id, due, now, inner.timers.heartbeat);
         if !matches!(step, Step::Wait(_)) && !inner.may_stand() {
             step = Step::Wait(now + inner.timers.heartbeat);
         }
@@ -129,7 +130,7 @@ pub async fn run(inner: Arc<Inner>) {
         if elect {
             count(&inner.counters.elections);
             info!(master = inner.id, silence = ?inner.contact.last_message().elapsed(), "starting an election");
-            if inner.raft.trigger().elect().await.is_err() {
+            if inner.raft.trigger().elect(false).await.is_err() {
                 return;
             }
         } else {
@@ -148,7 +149,7 @@ async fn restore_term(inner: &Inner) {
     let Some(lost) = inner.monitor.lost_term() else { return };
     let (term, state) = {
         let metrics = inner.raft.metrics();
-        let seen = metrics.borrow();
+        let seen = metrics.borrow_watched();
         (seen.current_term, seen.state)
     };
     if term < lost {
@@ -166,7 +167,7 @@ pub async fn probe_leader(inner: Arc<Inner>) {
             continue;
         }
         let Some(leader) = inner.leader_connected() else { continue };
-        let (asked, known) = (Instant::now(), inner.raft.metrics().borrow().current_term);
+        let (asked, known) = (Instant::now(), inner.raft.metrics().borrow_watched().current_term);
         // A pre-vote for term 0 is never granted. The response has the term of the leader: a newer one means that it
         // has lost leadership.
         let request = Request::PreVote(PreVote { term: 0, last_log_id: None });
@@ -186,7 +187,7 @@ impl Inner {
     /// it first tries to reach every member, because any of them may know that it was rolled back.
     pub fn supports(&self, term: u64, last: Option<LogId>) -> bool {
         if !self.members_tried.load(Ordering::SeqCst) {
-            let members = self.raft.metrics().borrow().membership_config.clone();
+            let members = self.raft.metrics().borrow_watched().membership_config.clone();
             let others = members.membership().nodes().filter(|(id, _)| **id != self.id);
             // All are counted, so that all connections begin at once.
             if others.filter(|(id, member)| !self.peers.get(**id, &member.peer).was_tried()).count() > 0 {
@@ -197,9 +198,20 @@ impl Inner {
         self.monitor.supports(term, last)
     }
 
+    /// The vote whose lease must not make openraft reject a candidate; it still compares terms and logs. openraft's own
+    /// lease is far too long for elections (see `raft_config`). A leader waives its own, because the candidate's term
+    /// would depose it anyway.
+    pub async fn waived_lease(&self) -> Option<Vote> {
+        // The metrics have the vote on disk, which may be older.
+        let (vote, renewed) =
+            self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await.ok()?;
+        let has_expired = renewed.is_none_or(|at| openraft::Instant::elapsed(&at) >= self.timers.election_max);
+        (has_expired || vote.leader_id.voted_for == self.id || self.leader_has_exited()).then_some(vote)
+    }
+
     /// Whether this master may hold an election.
     pub fn may_stand(&self) -> bool {
-        let term = self.raft.metrics().borrow().current_term;
+        let term = self.raft.metrics().borrow_watched().current_term;
         !self.contact.is_abstaining() && self.disk_stall().is_none() && self.supports(term + 1, self.last_log_id())
     }
 
@@ -216,7 +228,7 @@ impl Inner {
     /// A large append takes longer on a slow link than the election timeout, and the heartbeats wait behind it. The
     /// kernel goes on sending it for a process that is frozen or has ended, to which this master has no connection.
     pub fn record_long_frame(&self, from: u64) {
-        let leader = self.raft.metrics().borrow().current_leader;
+        let leader = self.raft.metrics().borrow_watched().current_leader;
         if leader == Some(from) && self.peer(from).is_some_and(|peer| peer.connected_since().is_some()) {
             self.contact.record_part();
         }
@@ -230,7 +242,7 @@ impl Inner {
     /// The connection to the leader, if it has existed since the last message of the leader: else the process at its
     /// other end may be a new one.
     fn leader_connected(&self) -> Option<Arc<Peer>> {
-        let leader = self.raft.metrics().borrow().current_leader.filter(|leader| *leader != self.id)?;
+        let leader = self.raft.metrics().borrow_watched().current_leader.filter(|leader| *leader != self.id)?;
         let heard = self.contact.last_message();
         self.peer(leader).filter(|peer| peer.connected_since().is_some_and(|since| since <= heard))
     }
@@ -239,15 +251,20 @@ impl Inner {
 /// Waits for the outcome of an election: whether this master leads.
 async fn wait_for_outcome(inner: &Inner, until: Instant) -> bool {
     let mut metrics = inner.raft.metrics();
-    let over = metrics.wait_for(|seen| seen.state == ServerState::Leader || seen.running_state.is_err());
+    let over = metrics.wait_until(|seen| seen.state == ServerState::Leader || seen.running_state.is_err());
     timeout_at(until, over).await.is_ok()
 }
 
 /// Adopts a term as a follower, by a vote for a master that does not exist. Candidates then use the next term; a leader
-/// that has won this one is followed all the same. Refused while an entry is being appended; the caller tries again
-/// later.
+/// that has won this one is followed all the same. Refused during the lease of another leader.
 pub async fn adopt_term(inner: &Inner, term: u64) {
-    if let Err(error) = inner.raft.vote(VoteRequest::new(Vote::new(term, NO_MASTER), inner.last_log_id())).await {
+    let request = VoteRequest {
+        vote: Vote::new(term, NO_MASTER),
+        // Ahead of every log of an earlier term.
+        last_log_id: Some(LogId::new_term_index(term, 0)),
+        leadership_transfer_from: inner.waived_lease().await,
+    };
+    if let Err(error) = inner.raft.vote(request).await {
         debug!(%error, "openraft has stopped");
     }
 }
@@ -266,7 +283,7 @@ enum PreVoteOutcome {
 /// Asks the other voters for pre-votes.
 async fn pre_vote(inner: &Inner) -> PreVoteOutcome {
     let (request, membership) = {
-        let seen = inner.raft.metrics().borrow().clone();
+        let seen = inner.raft.metrics().borrow_watched().clone();
         (PreVote { term: seen.current_term + 1, last_log_id: inner.last_log_id() }, seen.membership_config)
     };
     let configs = membership.membership().get_joint_config();
@@ -307,12 +324,10 @@ async fn pre_vote(inner: &Inner) -> PreVoteOutcome {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     fn id(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId::new(CommittedLeaderId::new(term, 1), index))
+        Some(LogId::new_term_index(term, index))
     }
 
     #[test]
@@ -340,7 +355,7 @@ mod tests {
             let mut metrics = Metrics::new_initial(1);
             let config = vec![voters.iter().copied().collect::<BTreeSet<u64>>()];
             metrics.membership_config =
-                Arc::new(crate::types::Membership::new(id(1, 1), openraft::Membership::new(config, ())));
+                Arc::new(crate::types::Membership::new(id(1, 1), crate::types::members(config, [].into())));
             metrics.state = state;
             metrics
         };

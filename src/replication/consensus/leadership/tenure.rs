@@ -1,6 +1,6 @@
 //! Tenure of a leader: when this master may act as the leader, and until when.
 //!
-//! openraft 0.9 lets a leader that has lost its quorum go on leading, so its role alone is not enough. A tenure begins
+//! openraft lets a leader that has lost its quorum go on leading, so its role alone is not enough. A tenure begins
 //! when the entry [`Command::Lead`] of this process is applied here, and ends when openraft's vote or role changes, or
 //! when the lease of the quorum, measured here, has expired. A later tenure has a new fencing token. The only voter is its
 //! own quorum and needs no lease, however slow it is.
@@ -13,9 +13,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use openraft::ServerState;
+use openraft::rt::WatchReceiver;
 use state::{Command, Token};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
@@ -25,7 +26,7 @@ use crate::leadership::election::adopt_term;
 use crate::network::followers::reached_by_quorum;
 use crate::proposer::coalescer::Coalescer;
 use crate::proposer::log_time::{self, LogTime};
-use crate::types::{LogId, Metrics, Payload, Vote};
+use crate::types::{LogId, Metrics, MetricsReceiver, Payload, Vote, submit};
 
 /// Interval between checks of the lease while nothing changes.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -33,6 +34,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 const QUORUM_LOST_MAX: u32 = 4;
 /// Longest wait for the first entry of a tenure while no follower makes progress: well above several syncs of a slow disk.
 const BEGIN_DEADLINE: Duration = Duration::from_secs(5);
+/// Pause after that entry was refused, as it also is until openraft itself has heard of a quorum.
+const BEGIN_AGAIN_AFTER: Duration = Duration::from_millis(2);
 /// A write to the disk is slow from this fraction of the longest stall on.
 pub const SLOW_WRITE_DIVISOR: u32 = 8;
 
@@ -91,11 +94,11 @@ impl Stall {
     /// Whether the others should go on without this leader. Once its disk is known to stall, one follower that is ahead
     /// is enough: the others may be waiting for a snapshot from that disk.
     fn is_too_long(&mut self, inner: &Inner, vote: Vote) -> bool {
-        let members = inner.raft.metrics().borrow().membership_config.clone();
+        let members = inner.raft.metrics().borrow_watched().membership_config.clone();
         let is_alive = |id| inner.peers.is_alive(id).then_some(());
         let are_quorum = reached_by_quorum(members.membership().get_joint_config(), is_alive).is_some();
         // Entries of earlier terms are committed only by one of this term.
-        let is_own = |entry: &LogId| entry.leader_id.term == vote.leader_id().get_term();
+        let is_own = |entry: &LogId| entry.leader_id.term == vote.leader_id.term;
         let acknowledged = |id| inner.followers.get(id, vote).acknowledged.filter(is_own).map(|entry| entry.index);
         let stored = match inner.disk_stall() {
             Some(_) if are_quorum => members.membership().voter_ids().filter_map(acknowledged).max(),
@@ -133,7 +136,7 @@ impl End {
 pub fn leads_with_quorum(inner: &Inner) -> Option<Vote> {
     let (vote, members) = {
         let metrics = inner.raft.metrics();
-        let seen = metrics.borrow();
+        let seen = metrics.borrow_watched();
         (leads(&seen)?, seen.membership_config.clone())
     };
     let now = Instant::now();
@@ -162,22 +165,9 @@ pub async fn run(inner: Arc<Inner>) {
             }
             _ => {}
         }
-        // After a stall openraft's core waits for the disk here, and so sends no more heartbeats.
+        // After a stall this waits for the disk. No heartbeats are sent meanwhile.
         if matches!(end, End::Stalled | End::NoProgress) {
             step_down(&inner, vote, end.reason()).await;
-        }
-    }
-}
-
-/// Sends heartbeats while this master leads, for as long as openraft runs. openraft's own heartbeats are as far apart
-/// as the deadline of an append, and on busy processors that must be long.
-pub async fn heartbeats(inner: Arc<Inner>) {
-    let metrics = inner.raft.metrics();
-    loop {
-        tokio::time::sleep(inner.timers.heartbeat * 3 / 2).await;
-        let leads = metrics.borrow().state == ServerState::Leader && !inner.heartbeats_paused.load(Ordering::SeqCst);
-        if leads && inner.raft.trigger().heartbeat().await.is_err() {
-            return;
         }
     }
 }
@@ -225,19 +215,19 @@ async fn follow(inner: &Inner) -> Option<Vote> {
 }
 
 /// Waits until the next check is due; `false` when openraft has stopped. Its metrics change several times with each
-/// entry, so while the leadership `is_stable` only a change of vote, role, leader or members ends the wait early.
-async fn wait_for_check(inner: &Inner, metrics: &mut watch::Receiver<Metrics>, is_stable: bool) -> bool {
-    let mut roles = inner.raft.server_metrics();
-    let role = {
-        let role = roles.borrow_and_update();
-        (role.vote, role.state, role.current_leader)
+/// entry, so while the leadership `is_stable` only a change of the vote ends the wait early.
+async fn wait_for_check(inner: &Inner, metrics: &mut MetricsReceiver, is_stable: bool) -> bool {
+    let vote = metrics.borrow_watched().vote;
+    if let Some(changed) = metrics.changed().now_or_never() {
+        return changed.is_ok();
+    }
+    let changed = async {
+        if is_stable {
+            inner.raft.watch_vote_progress().wait_until(|stored| *stored != Some(vote)).await?;
+        }
+        // openraft publishes the vote first.
+        metrics.changed().await
     };
-    // openraft publishes the role first, so the metrics may be about to change, or have changed since the check.
-    let is_current = {
-        let seen = metrics.borrow();
-        !seen.has_changed() && role == (seen.vote, seen.state, seen.current_leader)
-    };
-    let changed = async { if is_stable && is_current { roles.changed().await } else { metrics.changed().await } };
     !matches!(timeout(CHECK_EVERY, changed).await, Ok(Err(_)))
 }
 
@@ -248,11 +238,13 @@ async fn wait_for_check(inner: &Inner, metrics: &mut watch::Receiver<Metrics>, i
 async fn step_down(inner: &Inner, vote: Vote, reason: &str) {
     warn!(master = inner.id, %vote, reason, "stepping down as leader");
     inner.followers.set_given_up(Some(vote));
-    adopt_term(inner, vote.leader_id().get_term() + 1).await;
+    adopt_term(inner, vote.leader_id.term + 1).await;
 }
 
 fn leads(metrics: &Metrics) -> Option<Vote> {
-    (metrics.state == ServerState::Leader && metrics.running_state.is_ok()).then_some(metrics.vote)
+    // The role can be ahead of the vote, which is the one on disk.
+    let has_won = metrics.vote == Vote::new_committed(metrics.current_term, metrics.id);
+    (has_won && metrics.state == ServerState::Leader && metrics.running_state.is_ok()).then_some(metrics.vote)
 }
 
 /// Whether no other master votes, so that none can take over.
@@ -268,12 +260,13 @@ async fn begin(inner: &Inner, vote: Vote) -> Result<Token, End> {
         warn!(%error, "failed to encode the leader's first log entry");
         End::NoProgress
     })?;
-    let written = inner.raft.client_write_ff(payload).await.map_err(|_| End::Stopped)?;
+    let written = submit(&inner.raft, payload).await.map_err(|_| End::Stopped)?;
     tokio::select! {
         written = written => match written.map_err(|_| End::Stopped)? {
             Ok(written) => Ok(Token(written.log_id.index)),
             Err(error) => {
                 debug!(%error, "lost leadership before the first log entry was committed");
+                tokio::time::sleep(BEGIN_AGAIN_AFTER).await;
                 Err(End::Deposed)
             }
         },
@@ -317,12 +310,7 @@ async fn lead(inner: &Arc<Inner>, vote: Vote, token: Token) -> End {
     let tenure = Tenure { token, vote, since: Instant::now(), coalescer: Arc::clone(&coalescer) };
     *inner.tenure.lock().unwrap_or_else(PoisonError::into_inner) = Some(tenure);
     count(&inner.counters.tenures);
-    info!(
-        master = inner.id,
-        term = vote.leader_id().get_term(),
-        token = token.0,
-        "tenure began: this master is the leader"
-    );
+    info!(master = inner.id, term = vote.leader_id.term, token = token.0, "tenure began: this master is the leader");
     inner.set_leadership(Leadership::Leader { token });
 
     let end = watch_tenure(inner, vote).await;

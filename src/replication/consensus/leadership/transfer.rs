@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
+use openraft::rt::WatchReceiver;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::{debug, info};
@@ -35,13 +36,13 @@ pub async fn run(inner: &Arc<Inner>, successor: Option<u64>, deadline: Instant) 
     // Followers reject candidates while they receive heartbeats, which matters where the votes of this master and the
     // successor are no quorum.
     if voters.len() > 2 {
-        pause_heartbeats(inner, true);
+        inner.raft.runtime_config().heartbeat(false);
         tenure.coalescer.close(CLOSED);
         tokio::time::sleep(inner.timers.election_max).await;
     }
     voters.retain(|id| successor.is_none_or(|successor| successor == *id));
     let result = timeout_at(deadline, ask_followers(inner, &voters, tenure.since)).await;
-    pause_heartbeats(inner, false);
+    inner.raft.runtime_config().heartbeat(true);
     match result {
         Ok(Some(successor)) => {
             info!(successor, "leadership transferred");
@@ -61,10 +62,9 @@ pub async fn step_aside(inner: &Arc<Inner>, successor: Option<u64>) -> Result<()
         let transferred = run(&inner, successor, Instant::now() + STEP_ASIDE_DEADLINE).await;
         inner.transferring.store(false, Ordering::SeqCst);
         if transferred.is_err() {
-            // It accepts no writes any more; another tenure does, of whichever master. An entry that is being appended can be in
-            // the way.
+            // It accepts no writes any more; another tenure does, of whichever master.
             while own.is_some() && inner.tenure().map(|tenure| tenure.token) == own && !inner.stopping.is_stopping() {
-                let term = inner.raft.metrics().borrow().current_term;
+                let term = inner.raft.metrics().borrow_watched().current_term;
                 adopt_term(&inner, term + 1).await;
                 tokio::time::sleep(inner.timers.heartbeat).await;
             }
@@ -75,12 +75,6 @@ pub async fn step_aside(inner: &Arc<Inner>, successor: Option<u64>) -> Result<()
     done.await.unwrap_or_else(|_| Err(Error::Unavailable("failed to transfer leadership".into())))
 }
 
-/// Pauses heartbeats, also those of openraft, or resumes them.
-fn pause_heartbeats(inner: &Inner, paused: bool) {
-    inner.heartbeats_paused.store(paused, Ordering::SeqCst);
-    inner.raft.runtime_config().heartbeat(!paused);
-}
-
 /// Asks one follower after the other, those with the most complete log first, until another master leads; returns its
 /// id, or `None` if openraft stops first, as it does after a storage error.
 ///
@@ -88,15 +82,15 @@ fn pause_heartbeats(inner: &Inner, paused: bool) {
 async fn ask_followers(inner: &Inner, voters: &[u64], since: Instant) -> Option<u64> {
     let mut metrics = inner.raft.metrics();
     let mut turn = 0;
-    // A leader younger than the election timeout rejects all candidates, but loses leadership to them all the same:
-    // then no master would lead.
-    let (mut term, mut settled) = (metrics.borrow().current_term, since + inner.timers.election_max);
+    // The followers of a new leader reject candidates for one election timeout. If the successor needed their votes, it
+    // would only depose this master.
+    let (mut term, mut settled) = (metrics.borrow_watched().current_term, since + inner.timers.election_max);
     loop {
         let seen = metrics.borrow_and_update().clone();
         if let Some(successor) = seen.current_leader.filter(|leader| *leader != inner.id) {
             return Some(successor);
         }
-        metrics.has_changed().ok()?;
+        seen.running_state.as_ref().ok()?;
         if seen.state == ServerState::Leader {
             if seen.current_term != term {
                 (term, settled) = (seen.current_term, Instant::now() + inner.timers.election_max);
@@ -124,10 +118,10 @@ async fn ready_follower(inner: &Inner, voters: &[u64], turn: usize) -> Option<u6
             () = tenure.coalescer.drained() => {}
             // The coalescer was aborted with the tenure; openraft may still lead.
             _ = leadership.changed() => return None,
-            _ = metrics.wait_for(|seen| seen.state != ServerState::Leader) => return None,
+            _ = metrics.wait_until(|seen| seen.state != ServerState::Leader) => return None,
         }
     }
-    let seen = metrics.borrow();
+    let seen = metrics.borrow_watched();
     let last = seen.last_log_index;
     let matched =
         |id: &u64| seen.replication.as_ref().and_then(|all| all.get(id).copied().flatten()).map(|id| id.index);
@@ -142,7 +136,7 @@ async fn request_election(inner: &Inner, successor: u64, term: u64) {
     let Some(peer) = inner.peer(successor) else { return };
     match peer.call(&Request::TimeoutNow, Instant::now() + CONFIRM_DEADLINE).await {
         Ok(Response::Done) => {
-            let gone = metrics.wait_for(|seen| seen.state != ServerState::Leader || seen.current_term > term);
+            let gone = metrics.wait_until(|seen| seen.state != ServerState::Leader || seen.current_term > term);
             // Otherwise the next one is asked.
             let _ = timeout(2 * inner.timers.election_max, gone).await;
         }
@@ -154,5 +148,5 @@ async fn request_election(inner: &Inner, successor: u64, term: u64) {
 }
 
 fn voters(inner: &Inner) -> Vec<u64> {
-    inner.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
+    inner.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect()
 }

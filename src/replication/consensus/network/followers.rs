@@ -1,11 +1,12 @@
 //! What a leader has heard from each follower in its term. openraft's metrics do not serve for this: they stand still
-//! while its core waits for the disk, and they know nothing of a refill or of the chunks of a snapshot.
+//! while its core waits for the disk, and they know nothing of the chunks of a snapshot.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tracing::info;
 
 use crate::types::{LogId, Vote};
 
@@ -33,9 +34,9 @@ struct Term {
 pub struct Follower {
     /// It has all entries up to this one.
     pub acknowledged: Option<LogId>,
-    /// It is being sent entries that it has lost.
-    pub refilling: bool,
-    /// When the last request was made that it answered as a follower.
+    /// It had acknowledged this entry and lost it, and has not got it again yet.
+    pub lost: Option<LogId>,
+    /// When the last request was made that it answered as a follower; somewhat later if the response was slow.
     pub contact: Option<Instant>,
     /// When it last took entries, or a part of a snapshot.
     pub progress: Option<Instant>,
@@ -74,6 +75,9 @@ impl Followers {
             follower.contact = follower.contact.max(Some(asked));
             if last > follower.acknowledged {
                 (follower.acknowledged, follower.progress) = (last, Some(Instant::now()));
+            }
+            if follower.lost.take_if(|lost| last >= Some(*lost)).is_some() {
+                info!(peer = id, "follower recovered its lost entries");
             }
         });
     }
@@ -123,15 +127,18 @@ impl Followers {
         self.with(id, vote, |follower| *follower)
     }
 
-    /// Sets whether a follower is being refilled; returns whether it was.
-    pub fn set_refilling(&self, id: u64, vote: Vote, refilling: bool) -> bool {
-        self.with(id, vote, |follower| std::mem::replace(&mut follower.refilling, refilling))
+    /// Records that a follower has lost entries; returns the last one that it had acknowledged, unless that was known.
+    pub fn record_loss(&self, id: u64, vote: Vote) -> Option<LogId> {
+        self.with(id, vote, |follower| {
+            follower.lost = follower.lost.max(follower.acknowledged);
+            follower.acknowledged.take()
+        })
     }
 
     /// Calls `work` with the follower; for an earlier term with one that is not kept.
     fn with<T>(&self, id: u64, vote: Vote, work: impl FnOnce(&mut Follower) -> T) -> T {
         let mut term: MutexGuard<'_, Term> = self.term.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = vote.leader_id().get_term();
+        let number = vote.leader_id.term;
         if number > term.number {
             *term = Term { number, followers: HashMap::new() };
         }

@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
+use openraft::rt::WatchReceiver;
 use state::Command;
 use tokio::time::{Instant, timeout};
 
 use crate::consensus::Inner;
-use crate::formats::RemoteError;
+use crate::formats::{AppendResponse, RemoteError};
 use crate::integrity::comparison::SAMPLES_MAX;
 use crate::integrity::message::{Assessment, Damage, Digests, RepairRequest, Stage};
 use crate::leadership::election::{Voter, grants_pre_vote};
@@ -54,34 +54,41 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         {
             Response::Unavailable("the disk of this master does not respond".into())
         }
-        Request::AppendEntries(append) => {
+        Request::AppendEntries(mut append) => {
             // Nothing may be awaited before openraft has the append, or pipelined ones could overtake each other.
             let ids = || append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
             if let Err(reason) = inner.monitor.check_leader(from, append.vote, ids()) {
                 return Response::Unavailable(reason.into());
             }
-            let (term, committed, last) = (append.vote.leader_id().get_term(), append.leader_commit, ids().max());
+            let (term, committed, last) = (append.vote.leader_id.term, append.leader_commit, ids().max());
             inner.monitor.record_progress(from, Mark { term, committed });
             // The message itself counts as contact, not the write of its entries to disk.
-            if term >= inner.raft.metrics().borrow().current_term {
+            if term >= inner.raft.metrics().borrow_watched().current_term {
+                inner.contact.record_message();
+            } else {
+                // openraft takes the commit index even of an append that it refuses, and this log may have diverged.
+                append.leader_commit = None;
+            }
+            let answer = inner.raft.append_entries(append).await.map(|answer| match answer {
+                Ok(_) => AppendResponse::Success,
+                Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+                Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+            });
+            if matches!(&answer, Ok(answer) if !matches!(answer, AppendResponse::HigherVote(_))) {
                 inner.contact.record_message();
             }
-            let answer = inner.raft.append_entries(append).await;
-            if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
-                inner.contact.record_message();
-            }
-            if matches!(answer, Ok(AppendEntriesResponse::Success)) && last >= committed {
+            if matches!(answer, Ok(AppendResponse::Success)) && last >= committed {
                 inner.monitor.record_catch_up(term, committed).await;
             }
             Response::AppendEntries(answer.map_err(RemoteError::failure))
         }
-        Request::Vote(vote) => {
-            let term = vote.vote.leader_id().get_term();
+        Request::Vote(mut vote) => {
+            let term = vote.vote.leader_id.term;
             inner.monitor.record_progress(from, Mark { term, committed: None });
             if !inner.supports(term, vote.last_log_id) {
                 return Response::Unavailable("this master cannot vote for that log now".into());
             }
-            inner.end_lease_for(&vote).await;
+            vote.leadership_transfer_from = inner.waived_lease().await;
             let answer = inner.raft.vote(vote).await;
             if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
                 inner.contact.record_message();
@@ -90,20 +97,18 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
         }
         Request::InstallSnapshot(chunk) => {
             let vote = chunk.vote;
-            if let Err(reason) = inner.monitor.check_leader(from, vote, chunk.meta.last_log_id.into_iter()) {
+            if let Err(reason) = inner.monitor.check_leader(from, vote, chunk.header.meta.last_log_id.into_iter()) {
                 return Response::Unavailable(reason.into());
             }
-            inner.monitor.record_progress(from, Mark { term: vote.leader_id().get_term(), committed: None });
-            let answer = inner.raft.install_snapshot(chunk).await;
-            if answer.as_ref().is_ok_and(|answer| answer.vote == vote) {
+            inner.monitor.record_progress(from, Mark { term: vote.leader_id.term, committed: None });
+            let Some(handles) = inner.monitor.handles() else {
+                return Response::Unavailable("this master is stopping".into());
+            };
+            let answer = handles.snapshots.receive(&inner.raft, chunk).await;
+            if answer.as_ref().is_ok_and(|answer| *answer == vote) {
                 inner.contact.record_message();
             }
-            Response::InstallSnapshot(answer.map_err(|error| match error {
-                RaftError::APIError(InstallSnapshotError::SnapshotMismatch(chunk)) => {
-                    RemoteError::unexpected_chunk(chunk.got.id, chunk.got.offset)
-                }
-                RaftError::Fatal(error) => RemoteError::failure(error),
-            }))
+            Response::InstallSnapshot(answer)
         }
         Request::PreVote(ask) => {
             let voter = voter(&inner);
@@ -146,7 +151,7 @@ pub async fn handle(inner: Weak<Inner>, from: u64, request: Request) -> Response
 
 /// The read index for a follower, which takes it for an entry of this master's term.
 async fn read_index(inner: &Inner) -> Result<LogId, String> {
-    let term = inner.tenure().ok_or("this master is not the leader")?.vote.leader_id().get_term();
+    let term = inner.tenure().ok_or("this master is not the leader")?.vote.leader_id.term;
     let at = inner.reads.index().await?;
     // This master may have been deposed meanwhile, and have asked its successor.
     if at.leader_id.term != term {
@@ -165,7 +170,7 @@ async fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Asse
     let has_committed = request.needs_commit && commit_empty_entry(inner).await;
     let own = inner.last_known();
     // The tenure begins when its first entry is applied, and openraft's metrics may lag behind that.
-    let leads = inner.tenure().is_some_and(|tenure| tenure.vote.leader_id().get_term() == own.progress.term);
+    let leads = inner.tenure().is_some_and(|tenure| tenure.vote.leader_id.term == own.progress.term);
     let is_current = own.progress.committed.is_some_and(|entry| entry.leader_id.term == own.progress.term);
     Some(Assessment {
         progress: own.progress,
@@ -175,7 +180,7 @@ async fn assess(inner: &Inner, from: u64, request: RepairRequest) -> Option<Asse
         contradicts,
         seen,
         agreeing: inner.findings.round().agreeing,
-        voters: inner.raft.metrics().borrow().membership_config.membership().get_joint_config().clone(),
+        voters: inner.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().clone(),
         members: own.members,
     })
 }
@@ -198,7 +203,7 @@ fn voter(inner: &Inner) -> Voter {
     let silence = if inner.leader_has_exited() { Duration::MAX } else { inner.leader_silent_since().elapsed() };
     // Also true before its tenure has begun.
     let leads = tenure::leads_with_quorum(inner).is_some();
-    let term = inner.raft.metrics().borrow().current_term;
+    let term = inner.raft.metrics().borrow_watched().current_term;
     Voter {
         id: inner.id,
         leads,
@@ -211,21 +216,21 @@ fn voter(inner: &Inner) -> Voter {
 
 /// Holds an election at the request of the leader, which transfers its leadership.
 async fn timeout_now(inner: &Inner, from: u64) -> Response {
-    if inner.raft.metrics().borrow().current_leader != Some(from) {
+    if inner.raft.metrics().borrow_watched().current_leader != Some(from) {
         return Response::Refused("only the leader may transfer leadership".into());
     }
     if !inner.may_stand() {
         return Response::Refused("this master cannot stand for election now".into());
     }
     crate::counters::count(&inner.counters.elections);
-    match inner.raft.trigger().elect().await {
+    match inner.raft.trigger().elect(false).await {
         Ok(()) => Response::Done,
         Err(error) => Response::Unavailable(error.to_string()),
     }
 }
 
 async fn announcement(inner: &Inner, from: u64, message: Vec<u8>) -> Response {
-    if inner.raft.metrics().borrow().current_leader != Some(from) {
+    if inner.raft.metrics().borrow_watched().current_leader != Some(from) {
         return Response::Refused("only the leader may send announcements".into());
     }
     let announced = Arc::clone(&inner.announced);

@@ -2,21 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 use state::Transaction;
 use store::{NodeHeartbeat, UsageRequest, UsageResponse};
 
 use super::frame::Frame;
 use crate::Member;
-use crate::formats::{self, RemoteError};
+use crate::formats::{self, AppendResponse, Chunk, RemoteError};
 use crate::integrity::message::{Assessment, Digests, RepairRequest};
 use crate::leadership::api_address::Offer;
 use crate::rollback::Report;
-use crate::types::{Answer, LogId, TypeConfig};
+use crate::types::{Answer, LogId, TypeConfig, Vote};
 
 /// The first message of a connection, from the side that opened it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -95,9 +92,9 @@ pub enum Request {
     /// Raft's AppendEntries.
     AppendEntries(#[serde(with = "formats")] AppendEntriesRequest<TypeConfig>),
     /// Raft's RequestVote.
-    Vote(#[serde(with = "formats")] VoteRequest<u64>),
+    Vote(#[serde(with = "formats")] VoteRequest<TypeConfig>),
     /// Raft's InstallSnapshot, with one chunk of the snapshot.
-    InstallSnapshot(#[serde(with = "formats")] InstallSnapshotRequest<TypeConfig>),
+    InstallSnapshot(Chunk),
     /// Asks whether this master would vote for the sender.
     PreVote(PreVote),
     /// To the leader: the read index for reads that have just arrived.
@@ -134,11 +131,11 @@ pub enum Response {
     /// Success.
     Done,
     /// Response to [`Request::AppendEntries`].
-    AppendEntries(#[serde(with = "formats")] Result<AppendEntriesResponse<u64>, RemoteError>),
+    AppendEntries(Result<AppendResponse, RemoteError>),
     /// Response to [`Request::Vote`].
-    Vote(#[serde(with = "formats")] Result<VoteResponse<u64>, RemoteError>),
+    Vote(#[serde(with = "formats")] Result<VoteResponse<TypeConfig>, RemoteError>),
     /// Response to [`Request::InstallSnapshot`].
-    InstallSnapshot(#[serde(with = "formats")] Result<InstallSnapshotResponse<u64>, RemoteError>),
+    InstallSnapshot(#[serde(with = "formats")] Result<Vote, RemoteError>),
     /// Whether the pre-vote is granted, and the term of the responding master: a candidate with an older one must catch
     /// up before it can win.
     PreVote(bool, u64),
@@ -189,16 +186,17 @@ mod tests {
     use std::io;
 
     use objects::Key;
-    use openraft::{CommittedLeaderId, EntryPayload, ErrorVerb, SnapshotMeta};
+    use openraft::EntryPayload;
     use serde::de::DeserializeOwned;
     use state::{Change, Command, Committed, Origin, Precondition, Refusal, RequestId, Revision};
 
     use super::*;
+    use crate::formats::SnapshotHeader;
     use crate::network::frame::{self, Kind};
-    use crate::types::{Entry, Membership, Payload, Vote, disk_error};
+    use crate::types::{Entry, Membership, Meta, Payload, disk_error};
 
     fn at(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(3, 1), index)
+        LogId::new_term_index(3, index)
     }
 
     fn key() -> Key {
@@ -220,17 +218,16 @@ mod tests {
         let member =
             |name: &str| Member { name: name.into(), peer: format!("{name}:1"), api: format!("https://{name}") };
         let nodes: BTreeMap<u64, Member> = BTreeMap::from([(1, member("a")), (2, member("b"))]);
-        openraft::Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes)
+        crate::types::members(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes)
     }
 
     fn requests() -> Vec<Request> {
         let vote = Vote::new_committed(3, 1);
         let command = Payload::new(Command::Transact(vec![transaction()])).unwrap();
-        let payloads: [EntryPayload<TypeConfig>; 3] =
-            [EntryPayload::Blank, EntryPayload::Normal(command), EntryPayload::Membership(members())];
+        let payloads = [EntryPayload::Blank, EntryPayload::Normal(command), EntryPayload::Membership(members())];
         let entries = (6..).zip(payloads).map(|(index, payload)| Entry { log_id: at(index), payload }).collect();
         let last_membership = Membership::new(Some(at(4)), members());
-        let meta = SnapshotMeta { last_log_id: Some(at(5)), last_membership, snapshot_id: "5-a".into() };
+        let header = SnapshotHeader { meta: Meta { last_log_id: Some(at(5)), last_membership }, id: "5-a".into() };
         vec![
             Request::Ping,
             Request::AppendEntries(AppendEntriesRequest {
@@ -240,13 +237,7 @@ mod tests {
                 leader_commit: None,
             }),
             Request::Vote(VoteRequest::new(Vote::new(4, 2), Some(at(5)))),
-            Request::InstallSnapshot(InstallSnapshotRequest {
-                vote,
-                meta,
-                offset: 300,
-                data: vec![1, 2, 3],
-                done: true,
-            }),
+            Request::InstallSnapshot(Chunk { vote, header, offset: 300, data: vec![1, 2, 3], done: true }),
             Request::PreVote(PreVote { term: 4, last_log_id: None }),
             Request::Propose(vec![transaction()], 5_000),
             Request::NodeHeartbeat(NodeHeartbeat { node: "n".into(), uid: "u".into(), probes: None }),
@@ -259,12 +250,12 @@ mod tests {
     }
 
     fn responses() -> Vec<Response> {
-        let disk = disk_error(ErrorVerb::Write, &io::Error::other("it is full"));
+        let disk = disk_error(&io::Error::other("it is full"));
         vec![
-            Response::AppendEntries(Ok(AppendEntriesResponse::PartialSuccess(Some(at(6))))),
+            Response::AppendEntries(Ok(AppendResponse::PartialSuccess(Some(at(6))))),
             Response::AppendEntries(Err(RemoteError::failure(disk))),
             Response::Vote(Ok(VoteResponse::new(Vote::new(4, 2), Some(at(5)), true))),
-            Response::InstallSnapshot(Ok(InstallSnapshotResponse { vote: Vote::new_committed(3, 1) })),
+            Response::InstallSnapshot(Ok(Vote::new_committed(3, 1))),
             Response::PreVote(true, 3),
             Response::ReadIndex(at(7)),
             Response::Propose(vec![

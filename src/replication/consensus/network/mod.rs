@@ -1,17 +1,16 @@
 //! Network between masters: one connection to each other master over mutual TLS, with many requests at once on it.
 
+pub mod append_stream;
 pub mod exits;
 pub mod followers;
 pub mod frame;
 pub mod handler;
 pub mod link;
-mod match_search;
+pub mod match_search;
 pub mod message;
 pub mod pace;
 pub mod peer;
-pub mod pipeline;
 pub mod raft;
-pub mod refill;
 pub mod server;
 pub mod snapshot_sender;
 pub mod tls;

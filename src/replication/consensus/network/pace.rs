@@ -1,8 +1,7 @@
 //! Whether writes follow each other so closely that the next append can carry the commit index of the last one.
 //!
-//! An append without entries costs nearly as much CPU as one with them, and the next entry waits for its response. So in
-//! a stream of writes the leader briefly holds it back. After a single write it does not, because watches on the
-//! followers wait for the commit index.
+//! An append without entries costs nearly as much CPU as one with them. So in a stream of writes the leader briefly
+//! holds it back. After a single write it does not, because watches on the followers wait for the commit index.
 
 use std::time::Duration;
 

@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
+use super::append_stream::DISTANT;
 use super::exits::Exits;
 use super::frame::{self, Frame, Kind};
 use super::link::{CallError, Link, PendingResponse};
 use super::message::{About, Features, Hello, Process, Request, Response};
-use super::pipeline::DISTANT;
 use super::transport::{Dialer, Stream};
 use crate::removal::REMOVED_MARK;
 use crate::rollback::{Halt, Monitor};

@@ -143,7 +143,8 @@ async fn answer_requests(server: &Server, from: u64, stream: Stream) -> io::Resu
             let permit = Arc::clone(&work).acquire_owned().await.map_err(io::Error::other)?;
             let (mut answer, answers, number) = ((server.handler)(from, request), answers.clone(), frame.number);
             // The first poll hands an append to openraft. Done here, it keeps pipelined appends in order.
-            let ready = (&mut answer).now_or_never();
+            // openraft's channel would make it wait when this task has used up its budget.
+            let ready = tokio::task::unconstrained(&mut answer).now_or_never();
             while tasks.try_join_next().is_some() {}
             tasks.spawn(async move {
                 let response = match ready {

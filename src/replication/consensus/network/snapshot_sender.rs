@@ -6,8 +6,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::Snapshot;
-use openraft::raft::InstallSnapshotRequest;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
@@ -16,9 +14,9 @@ use super::link::CallError;
 use super::message::{Request, Response};
 use super::peer::Peer;
 use super::raft::Network;
-use crate::formats::RemoteError;
-use crate::raft_storage::snapshot::{Meta, last_index};
-use crate::types::{TypeConfig, Vote};
+use crate::formats::{Chunk, RemoteError, SnapshotHeader};
+use crate::raft_storage::snapshot::last_index;
+use crate::types::{Snapshot, Vote};
 
 /// Deadline for one chunk; the last one includes writing the whole state.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(60);
@@ -43,7 +41,7 @@ impl SnapshotSender<'_> {
     ///
     /// # Errors
     /// The reason why it has to be tried again.
-    pub async fn send(&self, snapshot: Snapshot<TypeConfig>) -> Result<Vote, String> {
+    pub async fn send(&self, snapshot: Snapshot) -> Result<Vote, String> {
         if self.peer.connected_since().is_none() {
             // The next attempt begins with the snapshot that is the newest by then.
             drop(timeout(RETRY_AFTER, self.peer.connected()).await);
@@ -57,9 +55,10 @@ impl SnapshotSender<'_> {
         sent
     }
 
-    async fn send_chunks(&self, Snapshot { meta, snapshot: mut file }: Snapshot<TypeConfig>) -> Result<Vote, String> {
-        let mut vote = self.send_chunk(&meta, 0, Vec::new(), false).await?;
-        self.network.followers.record_snapshot(self.target, self.vote, last_index(&meta), file.size());
+    async fn send_chunks(&self, Snapshot { meta, snapshot: mut file }: Snapshot) -> Result<Vote, String> {
+        let header = SnapshotHeader::new(meta);
+        let mut vote = self.send_chunk(&header, 0, Vec::new(), false).await?;
+        self.network.followers.record_snapshot(self.target, self.vote, last_index(&header.meta), file.size());
         file.verify()
             .await
             .inspect_err(|error| warn!(error, "failed to verify the latest snapshot, building a new one"))?;
@@ -70,7 +69,7 @@ impl SnapshotSender<'_> {
             let length = self.network.snapshot_chunk_bytes.load(Ordering::Relaxed).min(file.size() - offset);
             let mut data = vec![0; usize::try_from(length).map_err(|error| error.to_string())?];
             file.read_exact(&mut data).await.map_err(|error| format!("failed to read {file:?}: {error}"))?;
-            vote = self.send_chunk(&meta, offset, data, offset + length == file.size()).await?;
+            vote = self.send_chunk(&header, offset, data, offset + length == file.size()).await?;
             self.network.followers.record_progress(self.target, self.vote);
             offset += length;
         }
@@ -86,8 +85,14 @@ impl SnapshotSender<'_> {
         error.to_string()
     }
 
-    async fn send_chunk(&self, meta: &Meta, offset: u64, data: Vec<u8>, done: bool) -> Result<Vote, String> {
-        let chunk = InstallSnapshotRequest { vote: self.vote, meta: meta.clone(), offset, data, done };
+    async fn send_chunk(
+        &self,
+        header: &SnapshotHeader,
+        offset: u64,
+        data: Vec<u8>,
+        done: bool,
+    ) -> Result<Vote, String> {
+        let chunk = Chunk { vote: self.vote, header: header.clone(), offset, data, done };
         let (request, mut attempts) = (Request::InstallSnapshot(chunk), 1);
         loop {
             self.network.check(self.target, self.vote)?;
@@ -98,7 +103,7 @@ impl SnapshotSender<'_> {
             timeout(RETRY_AFTER, self.peer.connected()).await.map_err(|_| "the follower is not connected")?;
             let answer = async { self.peer.send(&request, Instant::now() + CHUNK_DEADLINE).await?.response().await };
             match answer.await {
-                Ok(Response::InstallSnapshot(Ok(answer))) => return Ok(answer.vote),
+                Ok(Response::InstallSnapshot(Ok(vote))) => return Ok(vote),
                 Ok(Response::InstallSnapshot(Err(error @ RemoteError::Failure(_)))) => {
                     return Err(self.back_off(&error).await);
                 }

@@ -12,15 +12,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use openraft::errors::ClientWriteError;
 use state::{Command, Origin, Transaction};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::counters::Counters;
-use crate::network::pipeline::DEPTH_MAX;
+use crate::network::append_stream::DEPTH_MAX;
 use crate::network::{Peers, ProposeOutcome};
 use crate::proposer::log_time::{self, LogTime};
-use crate::types::{Payload, Raft};
+use crate::types::{Payload, Raft, submit};
 
 /// Bytes of transactions in one entry: a follower must write it within one heartbeat.
 pub const ENTRY_BYTES: usize = 1 << 20;
@@ -192,14 +193,16 @@ async fn propose(raft: &Raft, batch: Vec<Pending>, at_ms: u64) -> impl Future<Ou
     let (transactions, replies): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|pending| (Transaction { at_ms, ..pending.transaction }, pending.reply)).unzip();
     let sent = match Payload::new(Command::Transact(transactions)) {
-        Ok(payload) => raft.client_write_ff(payload).await.map_err(|error| error.to_string()),
+        Ok(payload) => submit(raft, payload).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
     async move {
         let outcome = match sent {
             Ok(receiver) => match receiver.await {
                 Ok(Ok(written)) => Ok((written.log_id, written.data.0)),
-                // Also reported for an entry that was appended and then truncated by another leader.
+                // Refused before it was appended.
+                Ok(Err(ClientWriteError::ForwardToLeader(error))) => Err(ProposeOutcome::NotDone(error.to_string())),
+                // An entry that was appended and then truncated by another leader.
                 Ok(Err(error)) => Err(ProposeOutcome::Unknown(error.to_string())),
                 Err(_) => Err(ProposeOutcome::Unknown("openraft dropped the request".into())),
             },

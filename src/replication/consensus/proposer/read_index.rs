@@ -3,16 +3,25 @@
 //!
 //! Reads share a request that is sent after they arrived; one that arrives while a request is under way joins the next.
 //! Only a leader answers, after the first entry of its tenure is applied, and after a quorum has confirmed it.
+//!
+//! openraft's own read index is not used. It waits behind the heartbeat in flight, which takes up to two round trips,
+//! and it counts a follower that has lost entries, and with them perhaps a vote.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::raft::AppendError;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::consensus::Inner;
 use crate::counters::count;
 use crate::leadership::Leadership;
+use crate::network::append_stream::probe;
+use crate::network::followers::reached_by_quorum;
+use crate::network::raft::Network;
 use crate::network::{Request, Response};
 use crate::proposer::QUORUM_PATIENCE;
 use crate::types::LogId;
@@ -47,11 +56,11 @@ impl Reads {
 }
 
 /// Answers all waiting reads with one request at a time.
-pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
+pub async fn run(inner: Arc<Inner>, network: Network, mut queue: mpsc::Receiver<Waiting>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, WAITING_MAX).await > 0 {
         count(&inner.counters.read_questions);
-        let answer = request_index(&inner).await;
+        let answer = request_index(&inner, &network).await;
         for reply in waiting.drain(..) {
             // The caller may have been dropped.
             let _ = reply.send(answer.clone());
@@ -59,11 +68,13 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
     }
 }
 
-async fn request_index(inner: &Inner) -> Result<LogId, String> {
+async fn request_index(inner: &Inner, network: &Network) -> Result<LogId, String> {
     let mut leadership = inner.leadership.subscribe();
     let view = *leadership.borrow_and_update();
     match view {
-        Leadership::Leader { .. } => local(inner).await,
+        Leadership::Leader { .. } => timeout(inner.timers.election_max, local(inner, network))
+            .await
+            .map_err(|_| "timed out confirming leadership with the other masters")?,
         Leadership::Follower { leader: Some(leader) } => {
             let peer = inner.peer(leader).ok_or("the leader's address is unknown")?;
             // The leader asks the other masters in turn.
@@ -87,18 +98,35 @@ async fn request_index(inner: &Inner) -> Result<LogId, String> {
 }
 
 /// The read index as the leader.
-async fn local(inner: &Inner) -> Result<LogId, String> {
-    let token = inner.tenure().ok_or("this master is not the leader")?.token;
-    // openraft waits nearly as long for the quorum; a little more allows for a late response.
-    let quorum_deadline = inner.timers.election_max + inner.timers.heartbeat;
-    let asked = tokio::time::timeout(quorum_deadline, inner.raft.get_read_log_id()).await;
-    match asked {
-        Ok(Ok((read, _))) => {
-            read.filter(|at| at.index >= token.0).ok_or_else(|| "the read index predates this leader's term".into())
-        }
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("timed out confirming leadership with the other masters".into()),
+async fn local(inner: &Inner, network: &Network) -> Result<LogId, String> {
+    const DEPOSED: &str = "this master is no longer the leader";
+    let tenure = inner.tenure().ok_or("this master is not the leader")?;
+    let state = inner.raft.with_raft_state(|state| {
+        (*state.vote_ref(), state.local_committed().copied(), Arc::clone(state.membership_state.effective()))
+    });
+    let (vote, committed, members) = state.await.map_err(|error| error.to_string())?;
+    if vote != tenure.vote {
+        return Err(DEPOSED.into());
     }
+    let at = committed.filter(|at| at.index >= tenure.token.0).ok_or("the read index predates this leader's term")?;
+    let voters = members.membership().get_joint_config();
+    let mut answers = FuturesUnordered::new();
+    for (&id, member) in members.membership().nodes() {
+        let follower = inner.followers.get(id, vote);
+        if id != inner.id && follower.lost.is_none() && voters.iter().any(|half| half.contains(&id)) {
+            let peer = network.client(id, member);
+            answers.push(async move { (id, probe(&peer, vote, follower.acknowledged).await) });
+        }
+    }
+    let mut confirmed = vec![inner.id];
+    while reached_by_quorum(voters, |id| confirmed.contains(&id).then_some(())).is_none() {
+        match answers.next().await.ok_or("too few masters have confirmed the leader")? {
+            (id, Ok(Ok(_))) => confirmed.push(id),
+            (_, Ok(Err(AppendError::HigherVote(_)))) => return Err(DEPOSED.into()),
+            _ => {}
+        }
+    }
+    Ok(at)
 }
 
 /// Waits until this master has applied everything that any master acknowledged before the call.

@@ -1,23 +1,14 @@
-//! How far this master's own log is on disk while it leads.
+//! How far this master's own log is on disk.
 //!
-//! A leader hands an entry to its followers while its own fsync of it still runs, so that both fsyncs overlap; openraft
-//! counts the entry as written here from the start. That is safe because nothing that openraft then calls committed
-//! gets out before the local fsync has ended:
+//! openraft commits an entry once any quorum has synced it, perhaps while this master's own fsync still runs. Until that
+//! has ended:
 //!
-//! - `state_machine` applies an entry (and so answers, publishes and snapshots it) only once it is settled here;
-//! - `network` never tells a follower of a commit beyond what is on disk here;
-//! - a vote is synced after the entries that were written before it, in the one order of the write-ahead log;
-//! - after a restart a leader does not resume: `log_store` gives its own committed vote back as a plain one, so that it
-//!   must win a new term and can never write a second, different entry under an id that it used before a power cut;
-//! - members are changed only by a leader whose own first entry is applied, one change at a time, each applied before
-//!   the next.
-//!
-//! A follower's entries are on disk before it answers, as ever.
+//! - `state_machine` does not apply the entry (and so does not answer, publish or snapshot it);
+//! - `network` tells no follower of the commit: after a power cut they would take this master for rolled back.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use openraft::ErrorVerb;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -28,13 +19,13 @@ pub struct Durability {
     progress: watch::Sender<Progress>,
     /// When the write began that is under way.
     writing_since: Mutex<Option<Instant>>,
-    /// The error at which the writer or the state machine has ended.
+    /// The error at which the writer has ended.
     failure: OnceLock<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Progress {
-    /// Last entry that was counted as written before it was.
+    /// Last entry that was given to the writer.
     early: Option<u64>,
     /// Last entry on disk, as far as it matters: below `early` only while fsyncs run.
     synced: Option<LogId>,
@@ -59,9 +50,12 @@ impl Default for Durability {
 }
 
 impl Durability {
-    /// An entry counts as written although its fsync has only begun.
+    /// Entries up to this one are about to be written. Wakes nobody.
     pub fn begin(&self, last: u64) {
-        self.progress.send_modify(|progress| progress.early = progress.early.max(Some(last)));
+        self.progress.send_if_modified(|progress| {
+            progress.early = progress.early.max(Some(last));
+            false
+        });
     }
 
     /// Entries up to this one are on disk.
@@ -83,15 +77,19 @@ impl Durability {
         self.progress.send_modify(|progress| progress.over = true);
     }
 
-    /// Records why the writer or the state machine is about to end.
+    /// Records why the writer is about to end.
     pub fn fail(&self, reason: &str) {
         self.failure.get_or_init(|| reason.to_owned());
     }
 
-    /// The error for whoever needs one of the two after its end.
+    /// That reason.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+
+    /// The error for whoever needs the writer after its end.
     pub fn error(&self) -> DiskError {
-        let failed = |reason: &String| disk_error(ErrorVerb::Write, &std::io::Error::other(reason.clone()));
-        self.failure.get().map_or_else(|| gone("the log writer"), failed)
+        self.failure.get().map_or_else(|| gone("the log writer"), disk_error)
     }
 
     /// Records the beginning of a write, or with `None` its end.
@@ -127,8 +125,7 @@ impl Durability {
     }
 
     /// The commit index that followers may receive. While the local fsync of `commit` runs, that is the last entry on
-    /// disk, unless it is of an earlier term: such an entry is committed only by one of this term (Figure 8 of the Raft
-    /// paper).
+    /// disk, unless it is of an earlier term: a leader announces only its own entries (see `append_stream`).
     pub fn clamp(&self, commit: Option<LogId>) -> Option<LogId> {
         let progress = *self.progress.borrow();
         match commit {
@@ -142,19 +139,17 @@ impl Durability {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     fn id(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(3, 1), index)
+        LogId::new_term_index(3, index)
     }
 
     #[tokio::test]
     async fn commits_wait_for_the_local_fsync() {
         let durability = Durability::default();
         assert!(durability.is_settled(0));
-        assert_eq!(durability.clamp(Some(id(9))), Some(id(9)), "a follower's log is always settled");
+        assert_eq!(durability.clamp(Some(id(9))), Some(id(9)), "the log of an earlier process is settled");
         durability.begin(10);
         durability.begin(11);
         assert_eq!(durability.clamp(Some(id(10))), None);
@@ -172,7 +167,7 @@ mod tests {
     #[test]
     fn entry_of_an_earlier_term_is_not_announced_while_the_first_of_this_term_is_syncing() {
         let durability = Durability::default();
-        durability.synced(LogId::new(CommittedLeaderId::new(1, 1), 9));
+        durability.synced(LogId::new_term_index(1, 9));
         durability.begin(10);
         assert_eq!(durability.clamp(Some(id(10))), None);
     }

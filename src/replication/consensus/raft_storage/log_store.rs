@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use database::Storage;
 use futures::future::BoxFuture;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{ErrorVerb, LogState, OptionalSend, RaftLogReader};
-use tokio::sync::{Notify, watch};
+use futures::{Stream, stream};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogState, OptionalSend, RaftLogReader};
 
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::writer::{Job, Writer};
@@ -38,49 +38,8 @@ pub struct LogStore {
     storage: Storage,
     writer: Writer,
     durability: Arc<Durability>,
-    appended: Arc<Appended>,
-    /// Term in which this master leads, according to the last vote that it saved.
-    leads: Option<u64>,
-    /// Index of the last entry that the state machine has applied or installed.
-    applied: watch::Receiver<u64>,
-    /// What this reader last read for replication. It serves one follower in one term, and reads the same again for each
-    /// attempt while that follower is down.
-    last_read: Vec<Entry>,
+    tail: Arc<Mutex<Tail>>,
     before_vote: BeforeVote,
-}
-
-/// The newest entries of the log, for readers that follow it. Does not keep the data folder open.
-#[derive(Default)]
-pub struct Appended {
-    tail: Mutex<Tail>,
-    grown: Notify,
-}
-
-impl Appended {
-    /// The entry after `index`; waits until it is appended. `None` when it is not among the `newest` entries.
-    pub async fn next_after(&self, index: u64, newest: usize) -> Option<Entry> {
-        loop {
-            let grown = self.grown.notified();
-            {
-                let tail = self.tail();
-                if tail.entries.back().is_some_and(|last| last.log_id.index > index) {
-                    return tail
-                        .entries
-                        .iter()
-                        .rev()
-                        .take(newest)
-                        .find(|entry| entry.log_id.index == index + 1)
-                        .cloned();
-                }
-            }
-            grown.await;
-        }
-    }
-
-    fn tail(&self) -> MutexGuard<'_, Tail> {
-        // The tail stays consistent whatever panics while it is held.
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The newest entries, without a gap.
@@ -98,7 +57,6 @@ impl LogStore {
         storage: Storage,
         writer: Writer,
         durability: Arc<Durability>,
-        applied: watch::Receiver<u64>,
         before_vote: BeforeVote,
     ) -> Self {
         Self {
@@ -109,10 +67,7 @@ impl LogStore {
             storage,
             writer,
             durability,
-            appended: Arc::default(),
-            leads: None,
-            applied,
-            last_read: Vec::new(),
+            tail: Arc::default(),
             before_vote,
         }
     }
@@ -128,13 +83,9 @@ impl LogStore {
         self.append_bytes.store(limits.append_bytes, Ordering::Relaxed);
     }
 
-    /// The newest entries.
-    pub fn appended(&self) -> Arc<Appended> {
-        Arc::clone(&self.appended)
-    }
-
     fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.appended.tail()
+        // The tail stays consistent whatever panics while it is held.
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, DiskError> {
@@ -150,6 +101,16 @@ impl LogStore {
         let complete = entries.last().is_none_or(|last| last.log_id.index + 1 == before);
         if complete && bytes_max == usize::MAX {
             entries.extend(recent);
+        }
+        Ok(entries)
+    }
+
+    /// Fails if an entry of `range` is missing before the end of the log.
+    async fn read_all(&mut self, range: Range<u64>) -> Result<Vec<Entry>, DiskError> {
+        let entries = self.read(range.clone(), usize::MAX).await?;
+        let next = range.start + entries.len() as u64;
+        if next < range.end && self.get_log_state().await?.last_log_id.is_some_and(|last| next <= last.index) {
+            return Err(disk_error(&format!("the log lacks some of the entries {range:?}")));
         }
         Ok(entries)
     }
@@ -218,16 +179,16 @@ pub fn weight(entry: &Entry) -> usize {
 }
 
 fn read_disk(storage: &Storage, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, DiskError> {
-    let records = storage.read_log(range, bytes_max).map_err(|error| disk_error(ErrorVerb::Read, &error))?;
+    let records = storage.read_log(range, bytes_max).map_err(|error| disk_error(&error))?;
     records.iter().map(|(_, bytes)| read_record("a log entry", bytes)).collect()
 }
 
 fn read_record<T: formats::Format>(what: &'static str, bytes: &[u8]) -> Result<T, DiskError> {
-    formats::decode(what, bytes).map_err(|error| disk_error(ErrorVerb::Read, &error))
+    formats::decode(what, bytes).map_err(|error| disk_error(&error))
 }
 
 fn write_record<T: formats::Format>(what: &'static str, value: &T) -> Result<Vec<u8>, DiskError> {
-    formats::encode(what, value).map_err(|error| disk_error(ErrorVerb::Write, &error))
+    formats::encode(what, value).map_err(|error| disk_error(&error))
 }
 
 /// Runs disk reads on a thread for blocking work.
@@ -259,13 +220,30 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(bounds(&range), usize::MAX).await
     }
 
+    /// The entries to apply. openraft would not notice a missing one.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<Entry, DiskError>> + OptionalSend {
+        stream::iter(match self.read_all(bounds(&range)).await {
+            Ok(entries) => entries.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        })
+    }
+
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
         let end = end.min(start.saturating_add(self.append_entries.load(Ordering::Relaxed)));
-        let is_same = self.last_read.first().zip(self.last_read.last());
-        if !is_same.is_some_and(|(first, last)| first.log_id.index == start && last.log_id.index < end) {
-            self.last_read = self.read(start..end, self.append_bytes.load(Ordering::Relaxed)).await?;
-        }
-        Ok(self.last_read.clone())
+        self.read(start..end, self.append_bytes.load(Ordering::Relaxed)).await
+    }
+
+    /// After a restart a leader must win a new term: its own committed vote is returned as a plain one.
+    async fn read_vote(&mut self) -> Result<Option<Vote>, DiskError> {
+        let storage = self.storage.clone();
+        let bytes = blocking(move || storage.vote().map_err(|error| disk_error(&error))).await?;
+        let Some(bytes) = bytes else { return Ok(None) };
+        let mut vote: Vote = read_record("the vote", &bytes)?;
+        vote.committed &= vote.leader_id.voted_for != self.id;
+        Ok(Some(vote))
     }
 }
 
@@ -276,7 +254,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let newest = self.tail().entries.back().map(|entry| entry.log_id);
         let storage = self.storage.clone();
         blocking(move || {
-            let disk = |error: database::Error| disk_error(ErrorVerb::Read, &error);
+            let disk = |error: database::Error| disk_error(&error);
             let purged: Option<LogId> = match storage.last_purged().map_err(disk)? {
                 Some(bytes) => Some(read_record("the last purged log id", &bytes)?),
                 None => None,
@@ -298,56 +276,31 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), DiskError> {
         let bytes = write_record("the vote", vote)?;
         (self.before_vote)().await;
-        self.writer.complete(|done| Job::Vote(bytes, done)).await?;
-        let own = vote.is_committed() && vote.leader_id().voted_for() == Some(self.id);
-        self.leads = own.then(|| vote.leader_id().get_term());
-        Ok(())
+        self.writer.complete(|done| Job::Vote(bytes, done)).await
     }
 
-    /// After a restart a leader must win a new term (see [`Durability`]): its own committed vote is returned as a plain
-    /// one.
-    async fn read_vote(&mut self) -> Result<Option<Vote>, DiskError> {
-        let storage = self.storage.clone();
-        let bytes = blocking(move || storage.vote().map_err(|error| disk_error(ErrorVerb::Read, &error))).await?;
-        let Some(bytes) = bytes else { return Ok(None) };
-        let mut vote: Vote = read_record("the vote", &bytes)?;
-        vote.committed &= vote.leader_id().voted_for() != Some(self.id);
-        Ok(Some(vote))
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), DiskError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), DiskError>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let Some(last) = entries.last().map(|entry| entry.log_id) else {
-            callback.log_io_completed(Ok(()));
+            callback.io_completed(Ok(()));
             return Ok(());
         };
-        let early = self.leads.is_some_and(|term| entries.iter().all(|entry| entry.log_id.leader_id.term == term));
-        if early {
-            self.durability.begin(last.index);
-        }
+        self.durability.begin(last.index);
         self.tail().append(&entries, self.limits.tail_bytes, |index| self.durability.is_settled(index));
-        let (reported, flushed) = if early { (Some(callback), None) } else { (None, Some(callback)) };
-        self.writer.send(Job::Append { entries, last, flushed }).await?;
-        self.appended.grown.notify_waiters();
-        if let Some(callback) = reported {
-            callback.log_io_completed(Ok(()));
-        }
-        Ok(())
+        self.writer.send(Job::Append { entries, last, flushed: callback }).await
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), DiskError> {
-        self.tail().truncate(log_id.index);
-        self.writer.complete(|done| Job::Truncate(log_id.index, done)).await
+    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), DiskError> {
+        let from = last.map_or(0, |last| last.index + 1);
+        self.tail().truncate(from);
+        self.writer.complete(|done| Job::Truncate(from, done)).await
     }
 
-    /// openraft asks for this as soon as it has received a snapshot, while the state machine is still installing it. A
-    /// crash between the two would leave neither the entries nor their result.
     async fn purge(&mut self, log_id: LogId) -> Result<(), DiskError> {
-        self.applied.wait_for(|applied| *applied >= log_id.index).await.map_err(|_| self.durability.error())?;
         let bytes = write_record("the last purged log id", &log_id)?;
         self.tail().purge(log_id.index);
         self.writer.complete(|done| Job::Purge(log_id.index, bytes, done)).await

@@ -6,5 +6,6 @@ pub mod log_store;
 pub mod snapshot;
 pub mod snapshot_file;
 pub mod snapshot_policy;
+pub mod snapshot_receiver;
 pub mod state_machine;
 pub mod writer;

@@ -6,16 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use database::Storage;
 use database::files::Cursor;
 use database::snapshot::Reader;
-use openraft::{ErrorVerb, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
+use openraft::RaftSnapshotBuilder;
 use state::{Row, State};
 
 use crate::counters::{Counters, count};
+use crate::formats::SnapshotHeader;
 use crate::raft_storage::log_store::blocking;
 use crate::raft_storage::snapshot_file::SnapshotFile;
-use crate::types::{DiskError, LogId, Member, Membership, TypeConfig, disk_error};
+use crate::types::{DiskError, LogId, Membership, Meta, Snapshot, TypeConfig, disk_error};
 use crate::{Error, codec, formats};
-
-pub type Meta = SnapshotMeta<u64, Member>;
 
 /// Index of the last entry in a snapshot.
 pub fn last_index(meta: &Meta) -> u64 {
@@ -34,26 +33,22 @@ pub struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, DiskError> {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> Result<Snapshot, DiskError> {
         let index = self.last_applied.map_or(0, |id| id.index);
-        let meta = Meta {
-            last_log_id: self.last_applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: format!("{index}-{}", base::random::suffix(8)),
-        };
-        let (storage, state, head) = (self.storage.clone(), self.state.clone(), meta.clone());
-        let file =
-            blocking(move || write(&storage, &state, &head).map_err(|error| disk_error(ErrorVerb::Write, &error)))
-                .await?;
+        let meta = Meta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
+        let (storage, state, head) = (self.storage.clone(), self.state.clone(), SnapshotHeader::new(meta.clone()));
+        let file = blocking(move || write(&storage, &state, &head).map_err(|error| disk_error(&error))).await?;
         self.newest.fetch_max(index, Ordering::SeqCst);
         count(&self.counters.snapshots_built);
-        Ok(Snapshot { meta, snapshot: Box::new(file) })
+        Ok(Snapshot { meta, snapshot: file })
     }
 }
 
-fn write(storage: &Storage, state: &State, meta: &Meta) -> Result<SnapshotFile, Error> {
+fn write(storage: &Storage, state: &State, head: &SnapshotHeader) -> Result<SnapshotFile, Error> {
     let mut writer = storage.snapshots().create()?;
-    writer.write(&formats::encode("the snapshot header", meta)?)?;
+    writer.write(&formats::encode("the snapshot header", head)?)?;
     let mut record = Vec::new();
     for row in state.rows() {
         record.clear();
@@ -69,7 +64,7 @@ pub fn read_meta(file: &SnapshotFile) -> Result<Meta, Error> {
     let head = Reader::begin(Cursor::new(Arc::clone(file.file())), file.path())?.next().unwrap_or_else(|| {
         Err(database::Error::Damaged { place: file.path().to_owned(), reason: "the snapshot is empty".into() })
     })?;
-    formats::decode("the snapshot header", &head)
+    formats::decode("the snapshot header", &head).map(|head: SnapshotHeader| head.meta)
 }
 
 /// Reads the rows of a snapshot and checks each.

@@ -1,4 +1,4 @@
-//! The file of a snapshot as openraft reads and writes it: asynchronously, with each call on a thread for blocking work.
+//! The file of a snapshot, read asynchronously, with each call on a thread for blocking work.
 
 use std::fmt;
 use std::io::SeekFrom;
@@ -9,8 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use database::files::File;
 use database::snapshot::Snapshots;
-use tokio::io::{self, AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
-use tracing::warn;
+use tokio::io::{self, AsyncRead, AsyncSeek, ReadBuf};
 
 /// The file of a snapshot that is sent to or received from a peer. A call that is pending must be polled to its end
 /// before another one begins.
@@ -59,7 +58,7 @@ impl SnapshotFile {
         &self.file
     }
 
-    /// Its length in bytes.
+    /// Its length in bytes when it was opened.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -125,38 +124,8 @@ impl AsyncRead for SnapshotFile {
     }
 }
 
-impl AsyncWrite for SnapshotFile {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let offset = self.offset;
-        ready!(self.poll_call(context, || {
-            let bytes = bytes.to_vec();
-            move |file: &Arc<dyn File>| file.write_at(&bytes, offset).map(|()| Vec::new())
-        }))?;
-        self.offset += bytes.len() as u64;
-        self.size = self.size.max(self.offset);
-        Poll::Ready(Ok(bytes.len()))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    /// End of a received snapshot: checks the whole file. An error here is returned to the peer, which sends the
-    /// snapshot again; at the installation it would count as a failure of this master's own disk.
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let path = self.path.clone();
-        let check = move |file: &Arc<dyn File>| {
-            database::snapshot::check(file, &path).map(|()| Vec::new()).map_err(|error| {
-                warn!(%error, "received corrupted snapshot from the leader, requesting it again");
-                io::Error::other(error)
-            })
-        };
-        self.poll_call(context, || check).map_ok(drop)
-    }
-}
-
 impl AsyncSeek for SnapshotFile {
-    /// Also abandons a write whose caller was dropped. Without a seek, the same chunk is written again and completes it.
+    /// Also abandons a read whose caller was dropped.
     fn start_seek(mut self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
         let offset = match position {
             SeekFrom::Start(offset) => Some(offset),

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::Limits;
 use crate::raft_storage::log_store::{LogStore, weight};
-use crate::types::{Metrics, Raft};
+use crate::types::{LogId, Raft};
 
 /// Up to this size of the state, the number of entries is enough.
 const SMALL_STATE_BYTES: u64 = 32 << 20;
@@ -55,8 +55,6 @@ impl Intervals {
     /// `needed` is the index after which a follower needs it, and the size of that follower's snapshot.
     fn add(&mut self, before: u64, (snapshot, bytes): (u64, u64), needed: Option<(u64, u64)>, limits: &Limits) -> u64 {
         self.0.push_back((snapshot, bytes));
-        // After a power cut the state can be behind the snapshot file. A purge beyond it would wait for entries that
-        // openraft does not apply while it purges.
         let usual = before.min(snapshot).max(snapshot.saturating_sub(limits.snapshot_every));
         let bytes_after = |index| self.0.iter().filter(|(last, _)| *last > index).map(|(_, bytes)| bytes).sum::<u64>();
         let kept = needed.filter(|(index, size)| bytes_after(*index) <= 2 * limits.log_bytes.max(*size));
@@ -103,20 +101,20 @@ impl Policy {
         loaded: u64,
         catching_up: impl Fn() -> Option<(u64, u64)>,
     ) {
-        let (mut metrics, mut growth) = (raft.metrics(), self.growth.subscribe());
-        let snapshot = |seen: &Metrics| seen.snapshot.map_or(0, |id| id.index);
-        let first = snapshot(&metrics.borrow()) + 1;
+        let (mut built, mut growth) = (raft.watch_snapshot_progress(), self.growth.subscribe());
+        let snapshot = |seen: &Option<LogId>| seen.map_or(0, |id| id.index);
+        let first = snapshot(&built.get()) + 1;
         self.count_earlier_entries(log, first, loaded).await;
         let mut intervals = Intervals::default();
         while let Ok(bytes) = growth.wait_for(|growth| growth.is_due(&self.limits)).await.map(|growth| growth.bytes) {
-            let (before, wanted) = (snapshot(&metrics.borrow()), *applied.borrow());
+            let (before, wanted) = (snapshot(&built.get()), *applied.borrow());
             // At once, because the state machine resets it only when the snapshot begins.
             self.reset();
-            while snapshot(&metrics.borrow()) < wanted {
+            while snapshot(&built.get()) < wanted {
                 if raft.trigger().snapshot().await.is_err() {
                     return;
                 }
-                drop(timeout(TRIGGER_AGAIN_AFTER, metrics.wait_for(|seen| snapshot(seen) >= wanted)).await);
+                drop(timeout(TRIGGER_AGAIN_AFTER, built.wait_until(|seen| snapshot(seen) >= wanted)).await);
             }
             let upto = intervals.add(before, (wanted, bytes), catching_up(), &self.limits);
             if upto > 0 && raft.trigger().purge_log(upto).await.is_err() {

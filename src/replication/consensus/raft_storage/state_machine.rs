@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use database::Storage;
+use futures::{Stream, TryStreamExt};
 use objects::Sealer;
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snapshot};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
 use state::State;
 use store::Replica;
@@ -18,11 +19,11 @@ use crate::counters::{Counters, count};
 use crate::integrity::Checkpoints;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::log_store::{blocking, weight};
-use crate::raft_storage::snapshot::{Builder, Meta, last_index, read_meta, read_rows};
+use crate::raft_storage::snapshot::{Builder, last_index, read_meta, read_rows};
 use crate::raft_storage::snapshot_file::SnapshotFile;
 use crate::raft_storage::snapshot_policy::{Policy, state_bytes};
 use crate::raft_storage::writer::{Job, Writer, table_from, table_of};
-use crate::types::{Answers, DiskError, Entry, LogId, Membership, TypeConfig, disk_error};
+use crate::types::{Answers, DiskError, LogId, Membership, Meta, Snapshot, TypeConfig};
 use crate::{Error, codec, formats};
 
 /// Name of [`Applied`] in errors.
@@ -128,6 +129,12 @@ impl StateMachine {
         Arc::clone(&self.checkpoints)
     }
 
+    /// Records the error that ends the state machine. openraft loses it if it is just sending another command.
+    fn fail(&self, error: &impl ToString) -> DiskError {
+        self.durability.fail(&error.to_string());
+        self.durability.error()
+    }
+
     #[cfg(test)]
     pub fn durability(&self) -> Arc<Durability> {
         Arc::clone(&self.durability)
@@ -135,23 +142,24 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), DiskError> {
         Ok((self.applied.last, self.applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answers>, DiskError>
+    async fn apply<S>(&mut self, entries: S) -> Result<(), DiskError>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, DiskError>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let Some(last) = entries.last().map(|entry| entry.log_id) else { return Ok(Vec::new()) };
+        let entries: Vec<EntryResponder<TypeConfig>> =
+            entries.try_collect().await.map_err(|error| self.fail(&error))?;
+        let Some(last) = entries.last().map(|(entry, _)| entry.log_id) else { return Ok(()) };
         self.durability.settled(last.index).await?;
         let (mut answers, mut events, mut writes) = (Vec::with_capacity(entries.len()), Vec::new(), Vec::new());
         let (mut state, mut changed) = (self.state.lock().await, false);
-        for entry in &entries {
+        for (entry, _) in &entries {
             let index = entry.log_id.index;
             match &entry.payload {
                 EntryPayload::Blank => answers.push(Answers::default()),
@@ -162,7 +170,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
                 EntryPayload::Normal(payload) => {
                     let step = payload.command().and_then(|command| state.apply(index, command));
-                    let step = step.map_err(|error| disk_error(ErrorVerb::Write, &error))?;
+                    let step = step.map_err(|error| self.fail(&error))?;
                     changed = true;
                     events.extend(step.events);
                     writes.extend(step.writes);
@@ -172,7 +180,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.checkpoints.record(entry.log_id, state.digest());
         }
         self.applied.last = Some(last);
-        let applied = self.applied.encode(&state).map_err(|error| disk_error(ErrorVerb::Write, &error))?;
+        let applied = self.applied.encode(&state).map_err(|error| self.fail(&error))?;
         // The write is not awaited: the entries are on disk, so after a crash before it they are applied again.
         self.writer.send(Job::Rows { writes, applied }).await?;
         if changed {
@@ -180,9 +188,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.time_ms.store(state.time_ms(), Ordering::SeqCst);
         }
         self.index.send_replace(last.index);
-        let bytes = entries.iter().map(weight).sum::<usize>() as u64;
+        let bytes = entries.iter().map(|(entry, _)| weight(entry)).sum::<usize>() as u64;
         self.snapshots.record(entries.len() as u64, bytes, state_bytes(state.bytes(), state.history_size().1));
-        Ok(answers)
+        for ((_, responder), answers) in entries.into_iter().zip(answers) {
+            if let Some(responder) = responder {
+                responder.send(answers);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -197,24 +210,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, DiskError> {
-        let snapshots = self.storage.snapshots().clone();
-        let create = move || SnapshotFile::receive(&snapshots).map_err(|error| disk_error(ErrorVerb::Write, &error));
-        blocking(create).await.map(Box::new)
-    }
-
-    async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<SnapshotFile>) -> Result<(), DiskError> {
+    async fn install_snapshot(&mut self, meta: &Meta, snapshot: SnapshotFile) -> Result<(), DiskError> {
         let mut state = self.state.lock().await;
         // No rows of the old state may be written after the new ones.
         self.writer.complete(Job::Barrier).await?;
         let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
         let (storage, record, sealer) = (self.storage.clone(), applied.clone(), state.sealer().cloned());
-        *state = blocking(move || {
-            install(&storage, &snapshot, &record, sealer).map_err(|error| disk_error(ErrorVerb::Write, &error))
-        })
-        .await
-        // openraft's core is waiting in `LogStore::purge`, and ends with that error instead of this one.
-        .inspect_err(|error| self.durability.fail(&error.to_string()))?;
+        let installed = blocking(move || Ok(install(&storage, &snapshot, &record, sealer))).await?;
+        *state = installed.map_err(|error| self.fail(&error))?;
         count(&self.counters.snapshots_installed);
         info!(index = last_index(meta), revision = %state.revision(), "installed a snapshot from the leader");
         self.membership.send_replace(applied.membership.clone());
@@ -229,12 +232,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     /// The newest snapshot; a new one when it is missing or unreadable, or when the log no longer reaches back to it.
-    /// openraft builds none by itself here: a leader without a snapshot would have to end when a follower needs one.
+    /// openraft builds one only at the start: a leader without a snapshot would have to end when a follower needs one.
     ///
     /// Applying waits meanwhile, so only the header is read; `snapshot_sender` checks the rest.
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, DiskError> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, DiskError> {
         let (storage, newest) = (self.storage.clone(), self.newest_snapshot.load(Ordering::SeqCst));
-        match blocking(move || Ok(latest_snapshot(&storage, newest))).await? {
+        let applied = self.applied.last;
+        match blocking(move || Ok(latest_snapshot(&storage, newest, applied))).await? {
             Ok(snapshot) => {
                 let index = snapshot.as_ref().map_or(0, |snapshot| last_index(&snapshot.meta));
                 self.newest_snapshot.fetch_max(index, Ordering::SeqCst);
@@ -242,7 +246,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             Err(error) => {
                 warn!(%error, "failed to load the latest snapshot, building a new one");
-                self.get_snapshot_builder().await.build_snapshot().await.map(Some)
+                self.get_snapshot_builder().await.build_snapshot().await.map(Some).map_err(|error| self.fail(&error))
             }
         }
     }
@@ -284,19 +288,24 @@ pub fn load_rows(
 }
 
 /// The newest snapshot, which must have all purged entries and reach the index `known`. `None` if none is needed yet.
-fn latest_snapshot(storage: &Storage, known: u64) -> Result<Option<Snapshot<TypeConfig>>, Error> {
+fn latest_snapshot(storage: &Storage, known: u64, applied: Option<LogId>) -> Result<Option<Snapshot>, Error> {
     let purged: Option<LogId> =
         storage.last_purged()?.map(|bytes| formats::decode("the last purged log id", &bytes)).transpose()?;
     let snapshot = match storage.snapshots().latest()? {
         Some(path) => {
             let file = SnapshotFile::open(storage.snapshots(), path)?;
-            Some(Snapshot { meta: read_meta(&file)?, snapshot: Box::new(file) })
+            Some(Snapshot { meta: read_meta(&file)?, snapshot: file })
         }
         None => None,
     };
     let needed = known.max(purged.map_or(0, |id| id.index));
     if snapshot.as_ref().map_or(0, |snapshot| last_index(&snapshot.meta)) < needed {
         return Err(Error::Refused(format!("no snapshot file reaches entry {needed}")));
+    }
+    // A power cut has lost the last rows, and the log has their entries. openraft would install the file instead, and
+    // could never start if it is damaged.
+    if snapshot.as_ref().is_some_and(|snapshot| snapshot.meta.last_log_id > applied) {
+        return Err(Error::Refused("the snapshot file is ahead of the state".into()));
     }
     Ok(snapshot)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base::{Blocker, DedicatedThread};
 use database::{Batch, Storage};
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use state::{Row, Write};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -37,8 +37,8 @@ pub enum Job {
     Append {
         entries: Vec<Entry>,
         last: LogId,
-        /// Called when they are on disk; absent when openraft was called before.
-        flushed: Option<LogFlushed<TypeConfig>>,
+        /// Called when they are on disk.
+        flushed: IOFlushed<TypeConfig>,
     },
     /// Rows of the state; not synced by themselves.
     Rows { writes: Vec<Write>, applied: Vec<u8> },
@@ -188,7 +188,7 @@ struct Step {
     entries: u64,
     /// Changes of the durability that follow from the jobs, in their order.
     effects: Vec<Effect>,
-    flushed: Vec<LogFlushed<TypeConfig>>,
+    flushed: Vec<IOFlushed<TypeConfig>>,
     done: Vec<Done>,
 }
 
@@ -220,7 +220,7 @@ impl Step {
                 }
                 self.synced = true;
                 self.effects.push(Effect::Synced(last));
-                self.flushed.extend(flushed);
+                self.flushed.push(flushed);
             }
             Job::Rows { writes, applied } => {
                 for write in writes {
@@ -282,8 +282,9 @@ impl Step {
                 Effect::Truncated(from) => context.durability.truncated(from),
             }
         }
-        for flushed in self.flushed {
-            flushed.log_io_completed(Ok(()));
+        // Newest first, which covers the others. After two reports in a row openraft would sleep for a timer tick.
+        for flushed in self.flushed.into_iter().rev() {
+            flushed.io_completed(Ok(()));
         }
         for done in self.done {
             // The caller may have been dropped.
@@ -293,7 +294,7 @@ impl Step {
 
     fn fail(self, reason: &str) {
         for flushed in self.flushed {
-            flushed.log_io_completed(Err(std::io::Error::other(reason.to_owned())));
+            flushed.io_completed(Err(std::io::Error::other(reason.to_owned())));
         }
     }
 }

@@ -30,7 +30,7 @@ pub fn repair(storage: &Storage, owner: &Owner) -> Result<(), Error> {
         return Ok(());
     }
     let vote: Option<Vote> = storage.vote()?.map(|bytes| formats::decode("the vote", &bytes)).transpose()?;
-    let term = vote.map_or(0, |vote| vote.leader_id().get_term());
+    let term = vote.map_or(0, |vote| vote.leader_id.term);
     let mut ledger = Ledger::new(owner.id, &owner.cluster, record::load(storage)?);
     ledger.record_rollback(Mark { term, committed: purged }, term);
     batch.reset_log(applied.map(|id| formats::encode(PURGED, &id)).transpose()?);
@@ -46,8 +46,6 @@ pub fn repair(storage: &Storage, owner: &Owner) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
     use crate::raft_storage::state_machine::Applied;
 
@@ -55,7 +53,7 @@ mod tests {
     fn log_that_ends_before_an_installed_snapshot_is_purged_even_if_its_term_is_later() {
         let folder = tempfile::tempdir().unwrap();
         let storage = Storage::open(folder.path()).unwrap();
-        let snapshot = LogId::new(CommittedLeaderId::new(4, 1), 20);
+        let snapshot = LogId::new_term_index(4, 20);
         let mut batch = Batch::new();
         batch.append(10, b"an uncommitted entry of term 5".to_vec());
         batch.applied(crate::codec::encode("it", &Applied { last: Some(snapshot), ..Applied::default() }).unwrap());

@@ -258,12 +258,10 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     fn at(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        LogId::new_term_index(term, index)
     }
 
     /// A master that has applied all of its log.

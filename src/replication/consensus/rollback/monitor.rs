@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use database::Storage;
+use openraft::rt::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader, ServerState};
 use store::Replica;
@@ -16,6 +17,7 @@ use super::ledger::{Condition, Ledger, Record};
 use super::record;
 use super::report::{Mark, Position, Report, Sample, Span, exclude_each_other};
 use crate::raft_storage::log_store::{BeforeVote, LogStore};
+use crate::raft_storage::snapshot_receiver::SnapshotReceiver;
 use crate::raft_storage::writer::{Job, Writer};
 use crate::types::{LogId, NO_MASTER, Raft, Vote};
 use crate::{Error, Options};
@@ -39,6 +41,7 @@ pub enum Halt {
 /// Handles that keep openraft and the data folder open. [`Monitor::run`] owns them, so that they end with the tasks.
 pub struct Handles {
     pub raft: Raft,
+    pub snapshots: SnapshotReceiver,
     pub log: LogStore,
     pub writer: Writer,
 }
@@ -88,9 +91,9 @@ impl Monitor {
     /// Gives access to openraft, whose metrics must already show what is on disk.
     pub fn attach(&self, handles: &Arc<Handles>) {
         // A vote that was learned from a response is stored already, so granting it later does not store the record.
-        let vote = handles.raft.metrics().borrow().vote;
-        if let Some(candidate) = vote.leader_id().voted_for().filter(|id| ![self.id, NO_MASTER].contains(id)) {
-            self.record_progress(candidate, Mark { term: vote.leader_id().get_term(), committed: None });
+        let vote = handles.raft.metrics().borrow_watched().vote;
+        if let Some(candidate) = Some(vote.leader_id.voted_for).filter(|id| ![self.id, NO_MASTER].contains(id)) {
+            self.record_progress(candidate, Mark { term: vote.leader_id.term, committed: None });
         }
         self.handles.get_or_init(|| Arc::downgrade(handles));
     }
@@ -119,7 +122,7 @@ impl Monitor {
         loop {
             tokio::time::sleep(SAVE_EVERY).await;
             let own = self.position(&handles);
-            let members = handles.raft.metrics().borrow().membership_config.clone();
+            let members = handles.raft.metrics().borrow_watched().membership_config.clone();
             self.ledger().retain(|id| members.membership().get_node(&id).is_some(), Instant::now());
             if own.leads && self.may_lead(own.progress.term) {
                 self.record_catch_up(own.progress.term, own.progress.committed).await;
@@ -173,8 +176,8 @@ impl Monitor {
         let mut log = handles.log.clone();
         // openraft meets an error of the disk as well, and ends the process.
         let (Ok(vote), Ok(state)) = (log.read_vote().await, log.get_log_state().await) else { return };
-        let term = vote.map_or(0, |vote| vote.leader_id().get_term());
-        let last = state.last_log_id.max(handles.raft.metrics().borrow().last_applied);
+        let term = vote.map_or(0, |vote| vote.leader_id.term);
+        let last = state.last_log_id.max(handles.raft.metrics().borrow_watched().last_applied);
         if seen.is_reached(term, last) {
             return;
         }
@@ -231,11 +234,11 @@ impl Monitor {
         let handles = self.handles().ok_or("this master is stopping")?;
         let (own_term, own_vote, applied) = {
             let metrics = handles.raft.metrics();
-            let seen = metrics.borrow();
+            let seen = metrics.borrow_watched();
             (seen.current_term, seen.vote, seen.last_applied)
         };
-        let term = vote.leader_id().get_term();
-        let second_leader = own_vote.is_committed() && own_vote.leader_id().get_term() == term && own_vote != vote;
+        let term = vote.leader_id.term;
+        let second_leader = own_vote.is_committed() && own_vote.leader_id.term == term && own_vote != vote;
         let excluded = applied.is_some_and(|applied| ids.any(|id| exclude_each_other(id, applied)));
         // A deposed leader may have other entries; openraft refuses it.
         if term >= own_term && (second_leader || excluded) {
@@ -333,15 +336,16 @@ impl Monitor {
         if let Some(span) = span {
             self.ledger().record_span(span);
         }
-        let last = handles.raft.data_metrics().borrow().last_log;
+        let last = handles.raft.data_metrics().borrow_watched().last_log;
         let metrics = handles.raft.metrics();
-        let seen = metrics.borrow();
-        let confirmed = seen.millis_since_quorum_ack.is_some_and(|ms| Duration::from_millis(ms) < self.lease);
+        let seen = metrics.borrow_watched();
+        let confirmed =
+            seen.last_quorum_acked.is_some_and(|at| openraft::Instant::elapsed(&at.into_inner()) < self.lease);
         let voters: BTreeSet<u64> = seen.membership_config.membership().voter_ids().collect();
         Position {
             incarnation: self.incarnation,
             // Unlike `current_term`, `vote` is what is on disk.
-            progress: Mark { term: seen.vote.leader_id().get_term(), committed: seen.last_applied },
+            progress: Mark { term: seen.vote.leader_id.term, committed: seen.last_applied },
             last,
             span,
             leads: seen.state == ServerState::Leader && (confirmed || voters.iter().eq([&self.id])),

@@ -105,13 +105,11 @@ pub fn exclude_each_other(one: LogId, other: LogId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     #[test]
     fn log_ids_conflict_if_one_log_cannot_contain_both() {
-        let at = |(term, index)| LogId::new(CommittedLeaderId::new(term, 1), index);
+        let at = |(term, index)| LogId::new_term_index(term, index);
         let cases = [
             ((3, 9), false),
             ((3, 20), false),

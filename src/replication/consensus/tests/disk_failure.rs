@@ -32,7 +32,7 @@ fn disk_failure_stops_the_master() {
 fn panic_of_openraft_stops_the_master() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[cluster.wait_leader()];
-    node.live().consensus.inner().raft.external_request(|_| panic!("injected"));
+    node.block_on(|node| async move { node.inner().raft.external_request(|_| panic!("injected")).await }).unwrap();
     wait_until("the process has to end", || !node.fatal.lock().unwrap().is_empty());
     let reason = node.fatal.lock().unwrap()[0].clone();
     assert!(reason.starts_with("openraft has stopped") && reason.contains("panicked"), "{reason}");

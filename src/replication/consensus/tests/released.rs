@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use openraft::EntryPayload;
-use openraft::raft::AppendEntriesResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec;
-use crate::formats::{self, Format, RemoteError};
+use crate::formats::{self, AppendResponse, Format, RemoteError, SnapshotHeader};
 use crate::network::{Request, Response};
-use crate::raft_storage::snapshot::Meta;
 use crate::raft_storage::state_machine::Applied;
 use crate::rollback::{Mark, Span};
 use crate::types::{Entry, LogId, Vote};
@@ -57,14 +55,14 @@ fn records_of_each_release_keep_their_bytes() {
         assert_eq!((members.voter_ids().count(), members.nodes().count()), (3, 4));
         let applied: Applied = samples.value("applied");
         assert_eq!(applied.membership.membership(), &members);
-        let header: Meta = samples.record("snapshot-header");
-        assert!(Some(samples.record::<LogId>("purged")) <= header.last_log_id);
+        let header: SnapshotHeader = samples.record("snapshot-header");
+        assert!(Some(samples.record::<LogId>("purged")) <= header.meta.last_log_id);
     }
 }
 
 #[test]
 fn messages_of_each_release_keep_their_bytes() {
-    use AppendEntriesResponse::{Conflict, HigherVote, Success};
+    use AppendResponse::{Conflict, HigherVote, Success};
 
     for samples in RELEASES.map(Samples) {
         let Request::PreVote(ask) = samples.value("pre-vote") else { panic!("no pre-vote") };

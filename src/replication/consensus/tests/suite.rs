@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use database::{Closed, Storage};
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader, StorageError};
+use futures::{TryStreamExt, stream};
+use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError, StorageHelper};
 
 use super::cluster::PATIENCE;
 use crate::counters::Counters;
@@ -14,7 +15,7 @@ use crate::raft_storage::log_store::{BeforeVote, LogStore};
 use crate::raft_storage::snapshot_policy::Policy;
 use crate::raft_storage::state_machine::{Applied, StateMachine};
 use crate::raft_storage::writer::{Writer, WriterContext};
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::types::{DiskError, Entry, LogId, TypeConfig, Vote};
 use crate::{Limits, codec};
 
 struct Builder;
@@ -33,7 +34,7 @@ impl Drop for Folder {
 }
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for Builder {
-    async fn build(&self) -> Result<(Folder, LogStore, StateMachine), StorageError<u64>> {
+    async fn build(&self) -> Result<(Folder, LogStore, StateMachine), StorageError<TypeConfig>> {
         let folder = tempfile::tempdir().unwrap();
         let storage = Storage::open(folder.path()).unwrap();
         let folder = Folder { closed: storage.closed(), _dir: folder };
@@ -54,15 +55,17 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for Builder {
             None,
         )
         .unwrap();
-        // The suite purges entries that it has not applied.
-        let applied = tokio::sync::watch::channel(u64::MAX).1;
         let before_vote: BeforeVote = Arc::new(|| Box::pin(async {}));
-        Ok((folder, LogStore::new(0, Limits::default(), storage, writer, durability, applied, before_vote), machine))
+        Ok((folder, LogStore::new(0, Limits::default(), storage, writer, durability, before_vote), machine))
     }
 }
 
 fn entry(term: u64, index: u64) -> Entry {
-    Entry { log_id: LogId::new(CommittedLeaderId::new(term, 0), index), payload: EntryPayload::Blank }
+    Entry { log_id: LogId::new_term_index(term, index), payload: EntryPayload::Blank }
+}
+
+async fn apply(machine: &mut StateMachine, entry: Entry) -> Result<(), DiskError> {
+    machine.apply(stream::iter([Ok((entry, None))])).await
 }
 
 #[tokio::test]
@@ -71,7 +74,7 @@ async fn nothing_is_applied_before_it_is_on_disk() {
     let durability = machine.durability();
     durability.begin(5);
     {
-        let applying = machine.apply([entry(1, 5)]);
+        let applying = apply(&mut machine, entry(1, 5));
         tokio::pin!(applying);
         assert!(futures::poll!(&mut applying).is_pending());
         durability.synced(entry(1, 5).log_id);
@@ -88,10 +91,10 @@ async fn applied_rows_are_flushed_before_the_next_job_or_when_idle() {
         codec::decode::<Applied>("the applied state", &bytes).unwrap().last
     };
     log.blocking_append([entry(1, 0)]).await.unwrap();
-    machine.apply([entry(1, 0)]).await.unwrap();
+    apply(&mut machine, entry(1, 0)).await.unwrap();
     log.blocking_append([entry(1, 1)]).await.unwrap();
     assert_eq!(applied(&log), Some(entry(1, 0).log_id));
-    machine.apply([entry(1, 1)]).await.unwrap();
+    apply(&mut machine, entry(1, 1)).await.unwrap();
     testkit::Wait::new("the rows of the last entry").poll(|| applied(&log) == Some(entry(1, 1).log_id)).unwrap();
 }
 
@@ -112,10 +115,10 @@ async fn own_committed_vote_is_read_back_uncommitted_so_a_restarted_leader_campa
 async fn entries_appended_by_a_leader_are_readable_immediately_and_synced_afterwards() {
     let (_folder, mut log, machine) = Builder.build().await.unwrap();
     log.save_vote(&Vote::new_committed(3, 0)).await.unwrap();
-    log.blocking_append((0..100).map(|index| entry(3, index))).await.unwrap();
+    log.append((0..100).map(|index| entry(3, index)), IOFlushed::noop()).await.unwrap();
     assert_eq!(log.try_get_log_entries(0..100).await.unwrap().len(), 100);
     machine.durability().settled(99).await.unwrap();
-    log.truncate(entry(3, 50).log_id).await.unwrap();
+    log.truncate_after(Some(entry(3, 49).log_id)).await.unwrap();
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 50);
     log.blocking_append([entry(3, 50)]).await.unwrap();
     log.purge(entry(3, 10).log_id).await.unwrap();
@@ -127,7 +130,30 @@ async fn entries_appended_by_a_leader_are_readable_immediately_and_synced_afterw
     assert_eq!(state.last_purged_log_id, Some(entry(3, 10).log_id));
 }
 
-#[test]
-fn openrafts_suite_passes() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test]
+async fn entries_with_a_gap_are_not_applied() {
+    let (_folder, mut log, _machine) = Builder.build().await.unwrap();
+    log.blocking_append([entry(1, 0), entry(1, 2)]).await.unwrap();
+    for range in [0..2, 0..3, 1..3] {
+        assert!(log.entries_stream(range).await.try_collect::<Vec<_>>().await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn damaged_snapshot_ahead_of_the_state_does_not_prevent_the_start() {
+    let (_folder, mut log, mut machine) = Builder.build().await.unwrap();
+    log.save_vote(&Vote::new(1, 0)).await.unwrap();
+    log.blocking_append([entry(1, 0), entry(1, 1)]).await.unwrap();
+    apply(&mut machine, entry(1, 0)).await.unwrap();
+    let mut earlier = machine.get_snapshot_builder().await;
+    (earlier.last_applied, earlier.newest) = (Some(entry(1, 1).log_id), Arc::default());
+    let file = earlier.build_snapshot().await.unwrap().snapshot;
+    std::fs::File::options().write(true).open(file.path()).unwrap().set_len(file.size() - 1).unwrap();
+    StorageHelper::new(&mut log, &mut machine).get_initial_state().await.unwrap();
+    assert_eq!(machine.applied_state().await.unwrap().0, Some(entry(1, 0).log_id));
+}
+
+#[tokio::test]
+async fn openrafts_suite_passes() {
+    Suite::test_all(Builder).await.unwrap();
 }

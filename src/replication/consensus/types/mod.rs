@@ -1,11 +1,16 @@
 //! Types that openraft is instantiated with, and the payload of log entries.
 
+mod handle;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use openraft::{AnyError, ErrorSubject, ErrorVerb, StorageError, StorageIOError};
+pub use handle::{Raft, submit};
+use openraft::impls::{OneshotResponder, leader_id_std};
+use openraft::type_config::alias;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use state::{Command, Committed, Refusal};
 
@@ -32,16 +37,31 @@ openraft::declare_raft_types!(
         R = Answers,
         NodeId = u64,
         Node = Member,
-        SnapshotData = SnapshotFile,
+        LeaderId = leader_id_std::LeaderId<u64, u64>,
+        Responder<T> = OneshotResponder<Self, T>,
 );
 
-pub type Raft = openraft::Raft<TypeConfig>;
-pub type Entry = openraft::Entry<TypeConfig>;
-pub type LogId = openraft::LogId<u64>;
-pub type Vote = openraft::Vote<u64>;
-pub type Membership = openraft::StoredMembership<u64, Member>;
-pub type Metrics = openraft::RaftMetrics<u64, Member>;
-pub type DiskError = StorageError<u64>;
+type Term = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
+
+pub type Entry = openraft::Entry<Term, openraft::EntryPayload<Payload, Members>>;
+pub type LogId = openraft::LogId<Term>;
+pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
+pub type Members = openraft::Membership<u64, Member>;
+pub type Membership = openraft::StoredMembership<Term, Members>;
+pub type Meta = openraft::SnapshotMeta<Term, Members>;
+pub type Snapshot = openraft::Snapshot<Term, Members, SnapshotFile>;
+pub type Metrics = openraft::RaftMetrics<TypeConfig>;
+pub type MetricsReceiver = alias::WatchReceiverOf<TypeConfig, Metrics>;
+pub type DiskError = io::Error;
+
+/// Members with these sets of voters. A voter that is not among them gets empty addresses.
+pub fn members(voters: Vec<BTreeSet<u64>>, mut members: BTreeMap<u64, Member>) -> Members {
+    for id in voters.iter().flatten() {
+        members.entry(*id).or_default();
+    }
+    // It fails only for a voter that is no member.
+    Members::new(voters, members).unwrap_or_default()
+}
 
 /// A command as it goes through the log: encoded once by the leader, decoded at most once by each master. Cheap to
 /// clone.
@@ -88,6 +108,12 @@ impl fmt::Debug for Payload {
     }
 }
 
+impl fmt::Display for Payload {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, out)
+    }
+}
+
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0.bytes)
@@ -109,11 +135,11 @@ pub type Answer = Result<Committed, Refusal>;
 pub struct Answers(pub Vec<Answer>);
 
 /// Converts an error into that of openraft.
-pub fn disk_error(verb: ErrorVerb, error: &(impl std::error::Error + 'static)) -> DiskError {
-    StorageIOError::new(ErrorSubject::Store, verb, AnyError::new(error)).into()
+pub fn disk_error(error: &impl fmt::Display) -> DiskError {
+    io::Error::other(error.to_string())
 }
 
 /// The error for a thread or task that has ended.
 pub fn gone(what: &str) -> DiskError {
-    disk_error(ErrorVerb::Write, &io::Error::other(format!("{what} has stopped")))
+    io::Error::other(format!("{what} has stopped"))
 }
