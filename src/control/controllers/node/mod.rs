@@ -90,6 +90,10 @@ impl NodeLifecycle {
         // A new leader cannot see a mass failure before the grace period ends, so it keeps the previous leader's hold.
         let is_held = check.evictions_held || !check.unreachable && decide::is_held(&before);
         decide::taint(&mut after, is_held, now);
+        // The hold cancels the evictions that would have marked the pods, which must not return to their Services.
+        if is_held && decide::lost_since(&before).is_some() {
+            pod_readiness::mark_not_ready(&self.context, &state, stored, None, now).await?;
+        }
         if after != before {
             let mut draft = Draft::new();
             draft.edit(stored, |value| *value = after.clone())?;

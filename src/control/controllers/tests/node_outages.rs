@@ -18,6 +18,8 @@ enum Machine {
     /// Its agent is gone, and other agents cannot probe its router.
     NotProbed,
     Dead,
+    /// The agent of `n2` is gone too.
+    DeadWithNeighbor,
 }
 
 /// Three nodes with production timers, and a pod of a ReplicaSet on `n1`.
@@ -174,12 +176,18 @@ async fn agents(store: Store, liveness: Arc<Liveness>, machine: watch::Receiver<
     while stopping.sleep(Duration::from_secs(1)).await {
         let (state, machine) = (store.current(), *machine.borrow());
         let agents = state.list(&"nodes".into()).filter(|node| store::heartbeat_interval::has_agent(node));
-        for node in agents.filter(|node| &*node.key.name != "n1" || machine == Machine::Healthy) {
+        let silent: &[&str] = match machine {
+            Machine::Healthy => &[],
+            Machine::DeadWithNeighbor => &["n1", "n2"],
+            _ => &["n1"],
+        };
+        for node in agents.filter(|node| !silent.contains(&&*node.key.name)) {
             let (node, uid) = (node.key.name.to_string(), node.meta().uid.to_string());
             let send = |probes| liveness.record(NodeHeartbeat { node: node.clone(), uid: uid.clone(), probes });
             let asked = send((machine != Machine::NotProbed).then(RouterProbes::default));
             if !asked.is_empty() {
-                let (reached, failed) = if machine == Machine::Dead { (vec![], asked) } else { (asked, vec![]) };
+                let (reached, failed) =
+                    if machine == Machine::Dead || silent.len() > 1 { (vec![], asked) } else { (asked, vec![]) };
                 send(Some(RouterProbes { reached, failed }));
             }
         }

@@ -68,3 +68,15 @@ async fn pod_is_marked_if_its_eviction_does_not_follow() {
     assert_eq!(scene.state(&scene.web), "unready");
     scene.world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn pod_is_marked_if_a_mass_failure_cancels_its_eviction() {
+    let scene = Scene::start().await;
+    scene.set(Machine::Dead);
+    pass(3).await;
+    scene.set(Machine::DeadWithNeighbor);
+    pass(20).await;
+    assert!(scene.has_event("EvictionsHeld", "Too many nodes"));
+    assert_eq!(scene.state(&scene.web), "unready");
+    scene.world.stop().await;
+}
