@@ -177,14 +177,8 @@ impl Consensus {
         let loaded_index = *applied.borrow();
         let monitor = Monitor::load(&options, &storage, Arc::clone(&replica), applied.clone())?;
         let receiver = SnapshotReceiver::new(storage.snapshots().clone());
-        let log = LogStore::new(
-            options.id,
-            options.limits,
-            storage,
-            writer.clone(),
-            Arc::clone(&durability),
-            monitor.save_before_vote(),
-        );
+        let log =
+            LogStore::new(options.limits, storage, writer.clone(), Arc::clone(&durability), monitor.save_before_vote());
         let caller = Caller {
             exits: crate::network::exits::Exits::default(),
             cluster: options.cluster.clone(),
@@ -201,6 +195,7 @@ impl Consensus {
             peers: Arc::clone(&peers),
             durability: Arc::clone(&durability),
             counters: Arc::clone(&counters),
+            snapshots: Arc::clone(&snapshots),
             heartbeat: options.timers.heartbeat,
             snapshot_chunk_bytes: Arc::clone(&snapshot_chunk_bytes),
             append_deadline: options.timers.grace(),
@@ -480,7 +475,7 @@ impl Consensus {
         let written = written.map_err(|error| store::Error::Unavailable(error.to_string()))?;
         match timeout(store::DEADLINE, written).await {
             Ok(Ok(Ok(_))) => Ok(()),
-            Ok(Ok(Err(error))) => Err(store::Error::Unknown(error.to_string())),
+            Ok(Ok(Err(_))) => Err(store::Error::Unknown("the leader changed".into())),
             Ok(Err(_)) | Err(_) => Err(store::Error::Unknown("timed out".into())),
         }
     }

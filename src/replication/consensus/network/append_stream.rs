@@ -200,6 +200,11 @@ impl<'a> Session<'a> {
             commit.known = own_commit(&append);
             return Ok(());
         }
+        // openraft purges nothing while a stream is behind the purge, and sends a snapshot only after the stream has failed.
+        let purge_upto = self.follower.network.snapshots.purge_upto();
+        if self.commit.is_some() && append.prev_log_id.is_some_and(|prev| prev.index < purge_upto) {
+            return Err(unavailable("the peer lacks entries that are about to be purged"));
+        }
         let sent = self.send(append).await?;
         self.pace.record_entry(sent.at);
         if !self.in_flight.is_empty() {
@@ -223,7 +228,9 @@ impl<'a> Session<'a> {
         let pending =
             peer.send(&Request::AppendEntries(append), at + network.append_deadline).await.map_err(unavailable)?;
         self.commit = Some(Commit { vote, last, known, announced: committed.min(last), since: None });
-        self.depth = if peer.distance().is_some() { DEPTH_MAX } else { 1 };
+        // Releases before 0.3.0, which added `usage`, do not handle requests in order.
+        let is_ordered = || peer.features().is_some_and(|features| features.usage);
+        self.depth = if peer.distance().is_some() && is_ordered() { DEPTH_MAX } else { 1 };
         Ok(Sent { vote, prev, last, committed, acknowledged: follower.acknowledged, bytes, at, pending })
     }
 

@@ -24,6 +24,7 @@ use crate::counters::Counters;
 use crate::integrity::Findings;
 use crate::raft_storage::durability::Durability;
 use crate::raft_storage::snapshot_file::SnapshotFile;
+use crate::raft_storage::snapshot_policy::Policy;
 use crate::rollback::{Mark, Monitor};
 use crate::types::{LogId, Snapshot, TypeConfig, Vote};
 
@@ -37,6 +38,7 @@ pub(super) type Failure = RPCError<TypeConfig>;
 pub struct Network {
     pub peers: Arc<Peers>,
     pub durability: Arc<Durability>,
+    pub snapshots: Arc<Policy>,
     pub counters: Arc<Counters>,
     /// Interval between heartbeats, and the delay before an unreachable peer is tried again.
     pub heartbeat: Duration,

@@ -201,9 +201,11 @@ async fn propose(raft: &Raft, batch: Vec<Pending>, at_ms: u64) -> impl Future<Ou
             Ok(receiver) => match receiver.await {
                 Ok(Ok(written)) => Ok((written.log_id, written.data.0)),
                 // Refused before it was appended.
-                Ok(Err(ClientWriteError::ForwardToLeader(error))) => Err(ProposeOutcome::NotDone(error.to_string())),
+                Ok(Err(ClientWriteError::ForwardToLeader(_))) => {
+                    Err(ProposeOutcome::NotDone("this master is not the leader".into()))
+                }
                 // An entry that was appended and then truncated by another leader.
-                Ok(Err(error)) => Err(ProposeOutcome::Unknown(error.to_string())),
+                Ok(Err(_)) => Err(ProposeOutcome::Unknown("the leader changed".into())),
                 Err(_) => Err(ProposeOutcome::Unknown("openraft dropped the request".into())),
             },
             Err(reason) => Err(ProposeOutcome::NotDone(reason)),

@@ -29,7 +29,6 @@ pub type BeforeVote = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 /// The log. Clones are readers of the same log.
 #[derive(Clone)]
 pub struct LogStore {
-    id: u64,
     limits: Limits,
     /// Begins as [`Limits::append_entries`].
     append_entries: Arc<AtomicU64>,
@@ -50,9 +49,8 @@ struct Tail {
 }
 
 impl LogStore {
-    /// The log in `storage`, of the master `id`.
+    /// The log in `storage`.
     pub fn new(
-        id: u64,
         limits: Limits,
         storage: Storage,
         writer: Writer,
@@ -60,7 +58,6 @@ impl LogStore {
         before_vote: BeforeVote,
     ) -> Self {
         Self {
-            id,
             limits,
             append_entries: Arc::new(limits.append_entries.into()),
             append_bytes: Arc::new(limits.append_bytes.into()),
@@ -236,14 +233,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start..end, self.append_bytes.load(Ordering::Relaxed)).await
     }
 
-    /// After a restart a leader must win a new term: its own committed vote is returned as a plain one.
     async fn read_vote(&mut self) -> Result<Option<Vote>, DiskError> {
         let storage = self.storage.clone();
         let bytes = blocking(move || storage.vote().map_err(|error| disk_error(&error))).await?;
-        let Some(bytes) = bytes else { return Ok(None) };
-        let mut vote: Vote = read_record("the vote", &bytes)?;
-        vote.committed &= vote.leader_id.voted_for != self.id;
-        Ok(Some(vote))
+        bytes.map(|bytes| read_record("the vote", &bytes)).transpose()
     }
 }
 

@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::RaftLogReader;
@@ -68,11 +69,17 @@ impl Intervals {
 pub struct Policy {
     limits: Limits,
     growth: watch::Sender<Growth>,
+    purge_upto: AtomicU64,
 }
 
 impl Policy {
     pub fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, growth: watch::channel(Growth::default()).0 })
+        Arc::new(Self { limits, growth: watch::channel(Growth::default()).0, purge_upto: AtomicU64::default() })
+    }
+
+    /// The index up to which openraft has been asked to purge the log.
+    pub fn purge_upto(&self) -> u64 {
+        self.purge_upto.load(Ordering::Relaxed)
     }
 
     /// Counts applied entries; the state now has `state_bytes`.
@@ -120,6 +127,7 @@ impl Policy {
             if upto > 0 && raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
+            self.purge_upto.fetch_max(upto, Ordering::Relaxed);
         }
     }
 

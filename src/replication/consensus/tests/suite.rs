@@ -56,7 +56,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for Builder {
         )
         .unwrap();
         let before_vote: BeforeVote = Arc::new(|| Box::pin(async {}));
-        Ok((folder, LogStore::new(0, Limits::default(), storage, writer, durability, before_vote), machine))
+        Ok((folder, LogStore::new(Limits::default(), storage, writer, durability, before_vote), machine))
     }
 }
 
@@ -96,19 +96,6 @@ async fn applied_rows_are_flushed_before_the_next_job_or_when_idle() {
     assert_eq!(applied(&log), Some(entry(1, 0).log_id));
     apply(&mut machine, entry(1, 1)).await.unwrap();
     testkit::Wait::new("the rows of the last entry").poll(|| applied(&log) == Some(entry(1, 1).log_id)).unwrap();
-}
-
-#[tokio::test]
-async fn own_committed_vote_is_read_back_uncommitted_so_a_restarted_leader_campaigns_again() {
-    let (_folder, mut log, _machine) = Builder.build().await.unwrap();
-    for (vote, read) in [
-        (Vote::new_committed(3, 0), Vote::new(3, 0)),
-        (Vote::new_committed(4, 7), Vote::new_committed(4, 7)),
-        (Vote::new(5, 0), Vote::new(5, 0)),
-    ] {
-        log.save_vote(&vote).await.unwrap();
-        assert_eq!(log.read_vote().await.unwrap(), Some(read));
-    }
 }
 
 #[tokio::test]
