@@ -130,8 +130,8 @@ pub async fn inflict(
     flaw: Option<Flaw>,
 ) -> Result<(), Error> {
     fleet.kill(down)?;
-    // The request bodies are below their own limit, so the store must refuse these.
-    let beyond = if flaw == Some(Flaw::RaisedLimit) { OBJECT_BYTES_MAX - MARGIN } else { OBJECT_BYTES_MAX - 256 };
+    // The request bodies are below their own limit, so the store must refuse these, also without their managed fields.
+    let beyond = if flaw == Some(Flaw::RaisedLimit) { OBJECT_BYTES_MAX - MARGIN } else { OBJECT_BYTES_MAX - 128 };
     for object in [LargeObject::plain(beyond), LargeObject::event(ENTRY_BYTES_MAX / 3 + 1)] {
         let status = object.post(fleet, through, PATIENCE).await.map_err(Error::breaks(RULE))?.status;
         if status != StatusCode::PAYLOAD_TOO_LARGE {
