@@ -8,28 +8,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use router::{Endpoint, SlicePort, View};
 use runtime::PodRef;
 use tokio::net::UdpSocket;
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
+use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::check::routers;
-use crate::proxies::{Backend, Ended, INGRESS_WAIT_MAX};
+use crate::proxies::{Backend, Ended, INGRESS_WAIT_MAX, serves};
 use crate::{Mode, PodNetwork, Routed, echo, v4};
 
 /// How long a pod waits for the leader to withdraw its endpoint.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(5);
-/// How long it then waits for nodes, which cannot react any earlier.
+/// How long it then waits for nodes, which cannot react any earlier, and after them for its own server.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long it waits for a node that does not answer: the machine may have died just now. One that answers is only slow.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// The time for connections that were made before the last node changed its rules, and that no server has accepted yet:
-/// a port that closes resets them.
+/// Queries in a row that a node may leave unanswered, which take two seconds: its machine may have died just now. One that
+/// answers is only slow. They are counted, so that a stall of this agent is not taken for the silence of others.
+const UNANSWERED_MAX: u32 = 40;
+/// The time for a server to take up the last connection that it has accepted.
 const ACCEPT_TIME: Duration = Duration::from_millis(100);
-/// The pause between two questions to a node.
+/// The pause between two queries of a node, or of a pod's accept queues.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The waits of pods, by uid.
@@ -90,7 +90,7 @@ impl PodNetwork {
                 Ended::Quiet
             })
         };
-        if let Err(late) = in_stages(withdrawn, routers, proxies).await {
+        if let Err(late) = in_stages(withdrawn, routers, wait_for_accepts(&backend, pod), proxies).await {
             tracing::info!(pod, late, "stopping pod that may still get connections");
         }
     }
@@ -104,24 +104,49 @@ impl PodNetwork {
         if !peers.is_empty() {
             let own = routed.settings.own(node, None).router;
             match routed.router.bind(SocketAddrV4::new(own, 0)).await {
-                Ok(socket) => ask(&socket, peers, revision).await,
+                Ok(socket) => {
+                    let routers = ask(&socket, peers, revision).await;
+                    if !routers.is_empty() {
+                        tracing::info!(pod, ?routers, "stopping pod without an answer from some nodes");
+                    }
+                }
                 Err(error) => tracing::warn!(pod, %error, "failed to query other nodes for endpoint removal"),
             }
         }
-        tokio::time::sleep(ACCEPT_TIME).await;
     }
 }
 
-/// Waits for the revision that withdraws an endpoint, and then for the routers and proxies that follow it. Each has its own
-/// deadline, so that a slow leader does not use up the time of the others. An error names who was late.
+/// Waits until the pod's server has accepted the connections to its Services' ports. On a busy node, a pod with a small
+/// CPU share may not run for longer than the nodes take to change their rules.
+async fn wait_for_accepts(backend: &Backend<'_>, pod: &str) {
+    let is_backlogged = || async {
+        let ports = backend.routed.router.backlogged_ports(backend.address).await;
+        ports
+            .inspect_err(|error| tracing::debug!(pod, %error, "failed to read the pod's accept queues"))
+            .is_ok_and(|ports| ports.into_iter().any(|port| serves(&backend.ports, port)))
+    };
+    while is_backlogged().await {
+        tokio::time::sleep(ASK_INTERVAL).await;
+    }
+    tokio::time::sleep(ACCEPT_TIME).await;
+}
+
+/// Waits for the revision that withdraws an endpoint, then for the routers and proxies that follow it, and after the routers
+/// for the server. Each has its own deadline, so that a slow leader does not use up the time of the others. An error names
+/// who was late.
 async fn in_stages<F: Future<Output = ()>>(
     withdrawn: impl Future<Output = u64>,
     routers: impl FnOnce(u64) -> F,
+    server: impl Future<Output = ()>,
     proxies: impl Future<Output = Ended>,
 ) -> Result<(), &'static str> {
     let revision = timeout(WITHDRAWAL_MAX, withdrawn).await.map_err(|_| "the leader")?;
-    let (routers, proxies) = tokio::join!(timeout(WAIT_MAX, routers(revision)), timeout(INGRESS_WAIT_MAX, proxies));
-    routers.map_err(|_| "a node")?;
+    let routed = async {
+        let routers = timeout(WAIT_MAX, routers(revision)).await.map_err(|_| "a node");
+        routers.and(timeout(WAIT_MAX, server).await.map_err(|_| "the pod's server"))
+    };
+    let (routed, proxies) = tokio::join!(routed, timeout(INGRESS_WAIT_MAX, proxies));
+    routed?;
     if proxies == Ok(Ended::Quiet) { Ok(()) } else { Err("a direct client") }
 }
 
@@ -151,40 +176,45 @@ fn peers(view: &View, own: &str) -> BTreeSet<Ipv4Addr> {
     routers(view, own).into_iter().filter(|(node, _)| is_ready(node)).map(|(_, router)| router).collect()
 }
 
-/// Routers whose rules do not follow a revision yet, each with the time of its last answer.
-struct Behind(BTreeMap<Ipv4Addr, Instant>);
+/// Routers whose rules do not follow a revision yet, each with the number of queries since its last answer.
+struct Behind(BTreeMap<Ipv4Addr, u32>);
 
 impl Behind {
-    fn new(routers: BTreeSet<Ipv4Addr>, now: Instant) -> Self {
-        Self(routers.into_iter().map(|router| (router, now)).collect())
+    fn new(routers: BTreeSet<Ipv4Addr>) -> Self {
+        Self(routers.into_iter().map(|router| (router, 0)).collect())
     }
 
-    /// Notes an answer; `is_done` tells whether the router's rules follow the revision.
-    fn heard(&mut self, router: Ipv4Addr, is_done: bool, now: Instant) {
+    /// Records an answer; `is_done` tells whether the router's rules follow the revision.
+    fn heard(&mut self, router: Ipv4Addr, is_done: bool) {
         if is_done {
             self.0.remove(&router);
-        } else if let Some(last) = self.0.get_mut(&router) {
-            *last = now;
+        } else if let Some(unanswered) = self.0.get_mut(&router) {
+            *unanswered = 0;
         }
     }
 
-    /// The routers to ask, without those that have been silent for too long.
-    fn routers(&mut self, now: Instant) -> Vec<Ipv4Addr> {
-        self.0.retain(|_, last| now.duration_since(*last) < SILENCE_MAX);
+    /// Counts a query to each router, and returns them.
+    fn query(&mut self) -> Vec<Ipv4Addr> {
+        self.0.values_mut().for_each(|unanswered| *unanswered += 1);
         self.0.keys().copied().collect()
+    }
+
+    fn is_any_answering(&self) -> bool {
+        self.0.values().any(|unanswered| *unanswered <= UNANSWERED_MAX)
     }
 }
 
-/// Asks routers until the rules of all that answer follow this revision.
-async fn ask(socket: &UdpSocket, routers: BTreeSet<Ipv4Addr>, revision: u64) {
-    let mut behind = Behind::new(routers, Instant::now());
+/// Queries routers until the rules of all that answer follow this revision; returns the others.
+async fn ask(socket: &UdpSocket, routers: BTreeSet<Ipv4Addr>, revision: u64) -> Vec<Ipv4Addr> {
+    let mut behind = Behind::new(routers);
     let question = echo::question(echo::SMALL, base::random::bytes());
     let mut packet = [0; echo::SMALL];
     let mut again = tokio::time::interval(ASK_INTERVAL);
-    while !behind.0.is_empty() {
+    again.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while behind.is_any_answering() {
         tokio::select! {
             _ = again.tick() => {
-                for router in behind.routers(Instant::now()) {
+                for router in behind.query() {
                     // A lost question is asked again.
                     let _ = socket.send_to(&question, SocketAddrV4::new(router, echo::PORT)).await;
                 }
@@ -193,11 +223,12 @@ async fn ask(socket: &UdpSocket, routers: BTreeSet<Ipv4Addr>, revision: u64) {
                 if let Ok((length, SocketAddr::V4(from))) = received
                     && let Some(applied) = echo::revision(&packet[..length], &question)
                 {
-                    behind.heard(*from.ip(), applied >= revision, Instant::now());
+                    behind.heard(*from.ip(), applied >= revision);
                 }
             }
         }
     }
+    behind.0.into_keys().collect()
 }
 
 #[cfg(test)]
@@ -253,16 +284,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_leader_does_not_shorten_the_proxy_drain_timeout() {
+    async fn each_stage_of_a_drain_has_its_own_deadline() {
         let after = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
-        for (leader, routers, proxies, expected) in [
-            (4, 4, 14, Ok(())),
-            (6, 0, 0, Err("the leader")),
-            (0, 6, 0, Err("a node")),
-            (0, 0, 16, Err("a direct client")),
+        for (leader, routers, server, proxies, expected) in [
+            (4, 4, 4, 14, Ok(())),
+            (6, 0, 0, 0, Err("the leader")),
+            (0, 6, 0, 0, Err("a node")),
+            (0, 4, 6, 0, Err("the pod's server")),
+            (0, 0, 0, 16, Err("a direct client")),
         ] {
+            let server = async { after(server).await };
             let proxies = async { after(proxies).map(|()| Ended::Quiet).await };
-            assert_eq!(in_stages(after(leader).map(|()| 1), |_| after(routers), proxies).await, expected);
+            assert_eq!(in_stages(after(leader).map(|()| 1), |_| after(routers), server, proxies).await, expected);
         }
     }
 
@@ -283,13 +316,27 @@ mod tests {
 
     #[test]
     fn drain_waits_longer_for_a_lagging_node_than_for_an_unresponsive_one() {
-        let (start, [done, slow, silent]) = (Instant::now(), [2, 3, 4].map(|node| Ipv4Addr::new(10, 1, node, 1)));
-        let mut behind = Behind::new([done, slow, silent].into(), start);
-        behind.heard(done, true, start);
-        assert_eq!(behind.routers(start), [slow, silent]);
-        behind.heard(slow, false, start + SILENCE_MAX / 2);
-        behind.heard(done, false, start + SILENCE_MAX / 2);
-        assert_eq!(behind.routers(start + SILENCE_MAX), [slow]);
-        assert!(behind.routers(start + SILENCE_MAX * 2).is_empty());
+        let [done, slow, silent] = [2, 3, 4].map(|node| Ipv4Addr::new(10, 1, node, 1));
+        let mut behind = Behind::new([done, slow, silent].into());
+        behind.heard(done, true);
+        behind.heard(done, false);
+        for _ in 0..2 * UNANSWERED_MAX {
+            assert_eq!(behind.query(), [slow, silent]);
+            assert!(behind.is_any_answering());
+            behind.heard(slow, false);
+        }
+        behind.heard(slow, true);
+        assert!(!behind.is_any_answering());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_of_the_agent_does_not_count_as_silence_of_other_nodes() {
+        let (socket, silent) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), Ipv4Addr::LOCALHOST);
+        socket.writable().await.unwrap();
+        let mut asking = std::pin::pin!(ask(&socket, [silent].into(), 1));
+        assert!(timeout(ASK_INTERVAL, &mut asking).await.is_err());
+        tokio::time::advance(Duration::from_secs(3)).await;
+        assert!(timeout(Duration::from_secs(1), &mut asking).await.is_err());
+        assert_eq!(timeout(Duration::from_secs(2), asking).await.unwrap(), [silent]);
     }
 }

@@ -159,7 +159,7 @@ fn exposed(view: &View, clients: &BTreeSet<Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
 }
 
 /// Whether `number` is a TCP port of the endpoint.
-fn serves(ports: &[SlicePort], number: u16) -> bool {
+pub(crate) fn serves(ports: &[SlicePort], number: u16) -> bool {
     ports.iter().any(|port| port.protocol == Protocol::Tcp && port.port.is_none_or(|port| port == number))
 }
 

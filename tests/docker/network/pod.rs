@@ -178,7 +178,11 @@ pub fn visit(address: SocketAddr) -> Result<Seen, Error> {
 
 /// Reads a page on a new connection from this thread's network.
 pub fn page(address: SocketAddr, path: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, DEADLINE)?;
+    page_on(TcpStream::connect_timeout(&address, DEADLINE)?, path)
+}
+
+/// Reads a page on an open connection.
+pub fn page_on(mut stream: TcpStream, path: &str) -> io::Result<String> {
     stream.set_read_timeout(Some(DEADLINE))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
     let mut answer = String::new();

@@ -1,33 +1,42 @@
 //! Rolling updates under steady new connections, of which none may fail.
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::require;
 
-use super::pod::{page, visit};
+use super::pod::{DEADLINE, page, page_on, visit};
 use super::{Api, NAMESPACE, Site, servers, service};
 
-const UPDATES: usize = 2;
+/// Beyond the minimum, updates go on until there have been enough connections.
+const UPDATES_MIN: usize = 2;
+const UPDATES_MAX: usize = 6;
 /// The pause of each client between two connections.
 const PAUSE: Duration = Duration::from_millis(8);
 /// So many connections at least make the result worth something.
 const CONNECTIONS_MIN: usize = 500;
 
-/// Opens connections one after the other until `done`; gives their number and what went wrong.
-fn load(server: SocketAddr, done: &AtomicBool) -> (usize, Vec<String>) {
-    let (mut count, mut faults) = (0, Vec::new());
+/// Servers that request CPU time. `httpd` loses a connection if it is starved between `accept` and `fork` until its signal.
+fn deployment(name: &str, replicas: usize) -> Value {
+    let mut deployment = servers("Deployment", name, json!({"replicas": replicas}));
+    deployment["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "100m"}});
+    deployment
+}
+
+/// Opens and counts connections one after the other until `done`; returns what went wrong.
+fn load(server: SocketAddr, count: &AtomicUsize, done: &AtomicBool) -> Vec<String> {
+    let mut faults = Vec::new();
     while !done.load(Ordering::Relaxed) {
-        count += 1;
+        let count = count.fetch_add(1, Ordering::Relaxed);
         match page(server, "/") {
             Ok(page) if page == "page\n" => {}
             other => faults.push(format!("connection {count} to {server}: {other:?}")),
         }
         std::thread::sleep(PAUSE);
     }
-    (count, faults)
+    faults
 }
 
 #[test]
@@ -35,7 +44,7 @@ fn a_rolling_update_loses_no_connection() {
     require!(let Some(site) = Site::shared(), "root and a Docker engine");
     let ports = json!([{"port": 80, "targetPort": 8080}]);
     site.apply(&service("rolling", json!({"selector": {"app": "rolling"}, "ports": ports})));
-    site.apply(&servers("Deployment", "rolling", json!({"replicas": 3})));
+    site.apply(&deployment("rolling", 3));
     site.kubectl("rollout status deployment/rolling --timeout=60s");
     let rolling = site.service("rolling", 80);
     for pod in &site.web {
@@ -44,14 +53,15 @@ fn a_rolling_update_loses_no_connection() {
     site.eventually("an answer for the machine", || visit(rolling).map(Some));
 
     let before = site.pods("app=rolling");
-    let done = AtomicBool::new(false);
-    let client = || load(rolling, &done);
+    let (count, done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let is_needed = |update: &usize| *update < UPDATES_MIN || count.load(Ordering::Relaxed) < CONNECTIONS_MIN;
+    let client = || load(rolling, &count, &done);
     let (updated, reports) = std::thread::scope(|scope| {
         let pods = site.web.iter().map(|pod| scope.spawn(move || pod.within(client)));
         let mut clients: Vec<_> = pods.collect();
         clients.push(scope.spawn(client));
         // No panic before the clients are told to end: they would be waited for.
-        let updated = (0..UPDATES).try_for_each(|_| {
+        let updated = (0..UPDATES_MAX).take_while(is_needed).try_for_each(|_| {
             site.cluster.kubectl(&["-n", NAMESPACE, "rollout", "restart", "deployment/rolling"])?;
             let status = ["-n", NAMESPACE, "rollout", "status", "deployment/rolling", "--timeout=60s"];
             site.cluster.kubectl(&status).map(drop)
@@ -63,8 +73,7 @@ fn a_rolling_update_loses_no_connection() {
     updated.unwrap_or_else(|error| panic!("{error}"));
     let after = site.pods("app=rolling");
     assert!(before.iter().all(|old| after.iter().all(|new| new.name != old.name)), "{before:?} became {after:?}");
-    let count: usize = reports.iter().map(|(count, _)| count).sum();
-    let faults: Vec<&String> = reports.iter().flat_map(|(_, faults)| faults).collect();
+    let (count, faults) = (count.into_inner(), reports.concat());
     assert!(
         faults.is_empty(),
         "{} of {count} connections failed: {:#?}",
@@ -73,4 +82,26 @@ fn a_rolling_update_loses_no_connection() {
     );
     assert!(count >= CONNECTIONS_MIN, "only {count} connections");
     site.kubectl("delete deployment/rolling service/rolling --timeout=60s");
+}
+
+#[test]
+fn terminating_pod_waits_until_its_stalled_server_has_accepted_a_connection() {
+    require!(let Some(site) = Site::shared(), "root and a Docker engine");
+    let ports = json!([{"port": 80, "targetPort": 8080}]);
+    site.apply(&service("stalled", json!({"selector": {"app": "stalled"}, "ports": ports})));
+    let mut deployment = deployment("stalled", 1);
+    // The hook returns at once. The server stalls for longer than the nodes take to withdraw its endpoint.
+    let resume = "(sleep 1; busybox killall -CONT httpd) > /dev/null 2>&1 &";
+    deployment["spec"]["template"]["spec"]["containers"][0]["lifecycle"] =
+        json!({"preStop": {"exec": {"command": ["sh", "-c", resume]}}});
+    site.apply(&deployment);
+    site.kubectl("rollout status deployment/stalled --timeout=60s");
+    let (client, stalled) = (&site.web[0], site.service("stalled", 80));
+    site.eventually("an answer", || client.visits(stalled));
+
+    site.pods("app=stalled")[0].says("busybox killall -STOP httpd").expect("a stopped server");
+    let queued = client.within(|| TcpStream::connect_timeout(&stalled, DEADLINE)).expect("a connection");
+    site.kubectl("delete deployment/stalled --wait=false");
+    assert_eq!(page_on(queued, "/").expect("a response"), "page\n");
+    site.kubectl("delete service/stalled");
 }

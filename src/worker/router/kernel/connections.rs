@@ -18,14 +18,14 @@ use std::path::{Path, PathBuf};
 /// The most connections that one call ends.
 const CONNECTIONS_MAX: usize = 10_000;
 /// Types of messages: to look a socket up, and to end it.
-const LOOK_UP: u16 = 20;
+pub(super) const LOOK_UP: u16 = 20;
 const DESTROY: u16 = 21;
 /// The timer of a socket that is left of a closed connection. Older kernels cannot end it, and it ends by itself.
 const TIME_WAIT: u8 = 3;
 /// In place of a socket's cookie: any socket.
 const ANY: [u8; 8] = [0xff; 8];
 const IPV4: u8 = 2;
-const TCP: u8 = 6;
+pub(super) const TCP: u8 = 6;
 
 impl Router {
     /// Ends the TCP connections that this node's pods and the host's programs have with `gone` pods; says whether some
@@ -61,12 +61,7 @@ impl Router {
         if address == self.0.setup.own.router {
             return self.0.path.clone();
         }
-        let pod = self.0.pods.lock().await.get(&address).cloned();
-        let namespace = match pod {
-            Some(pod) => pod.lock().await.clone(),
-            None => None,
-        };
-        namespace.unwrap_or_else(|| HOST.into())
+        self.pod_namespace(address).await.unwrap_or_else(|| HOST.into())
     }
 }
 

@@ -75,6 +75,9 @@ pub enum Error {
     /// The connections with pods that are gone cannot be found or ended.
     #[error("failed to close connections to pods of dead machines: {0}")]
     Sockets(io::Error),
+    /// The listeners of a pod cannot be listed.
+    #[error("failed to list the listening sockets of a pod: {0}")]
+    Listeners(io::Error),
     /// The kernel cannot end the connections of others.
     #[error(
         "failed to close connections to pods of dead machines: the kernel lacks CONFIG_INET_DIAG_DESTROY; clients need \

@@ -4,6 +4,7 @@
 //! should be is decided by pure functions (in `plan`, `peers` and `firewall`) from what the kernel reports; they
 //! write the commands that `ip`, `bridge` and `iptables` then run.
 
+mod accept_queues;
 mod api_forwarding;
 mod changes;
 mod clients;
@@ -269,6 +270,12 @@ impl Router {
         pods::attach(&self.0.setup, &self.0.path, pod_namespace, address, ipv6, has_policies).await?;
         *attached = Some(pod_namespace.to_owned());
         Ok(())
+    }
+
+    /// The network namespace of the pod that was last attached at an address.
+    async fn pod_namespace(&self, address: Ipv4Addr) -> Option<PathBuf> {
+        let pod = self.0.pods.lock().await.get(&address).cloned()?;
+        pod.lock().await.clone()
     }
 
     /// Brings the tables of one address family in the router and in the host's namespace to these rules, by the
