@@ -3,6 +3,7 @@
 
 pub(crate) mod cluster;
 mod disk_failure;
+mod pipelining;
 mod reads_and_writes;
 mod released;
 mod rollbacks;

@@ -149,3 +149,17 @@ fn masters_leave_unless_the_quorum_needs_them() {
     assert!(output.contains("kubectl delete node beta") && output.contains("barque master remove"), "{output}");
     assert_clean(&second);
 }
+
+#[test]
+fn revoked_node_that_installs_a_kubeconfig_is_only_told_to_join_again() {
+    require!(is_supported(), "{REQUIREMENTS}");
+    let lan = Lan::new();
+    let (master, node) = (lan.host(1, "alpha"), lan.host(2, "beta"));
+    master.barque(&["init", "--role", "master"]).ok();
+    let token = token_in(&master.barque(&["token", "create", "--role", "node", "--print-join-command"]).ok());
+    node.barque(&["join", &token]).ok();
+    master.barque(&["revoke", "node/beta"]).ok();
+    let install = node.barque(&["kubeconfig", "--install"]);
+    assert!(!install.stderr.contains("--admin-name"), "that works only on a master: {}", install.stderr);
+    install.refused("must join again with a new token");
+}

@@ -37,3 +37,14 @@ fn panic_of_openraft_stops_the_master() {
     let reason = node.fatal.lock().unwrap()[0].clone();
     assert!(reason.starts_with("openraft has stopped") && reason.contains("panicked"), "{reason}");
 }
+
+#[test]
+fn exit_names_the_storage_error_that_openraft_has_lost() {
+    let cluster = Cluster::new(1);
+    let node = &cluster.nodes[cluster.wait_leader()];
+    node.live().consensus.inner().durability.fail("entry 7 is damaged");
+    node.block_on(|node| async move { node.inner().raft.external_request(|_| panic!("injected")).await }).unwrap();
+    wait_until("the process has to end", || !node.fatal.lock().unwrap().is_empty());
+    let reason = node.fatal.lock().unwrap()[0].clone();
+    assert!(reason.contains("entry 7 is damaged"), "{reason}");
+}

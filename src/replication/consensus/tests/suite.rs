@@ -127,6 +127,15 @@ async fn entries_with_a_gap_are_not_applied() {
 }
 
 #[tokio::test]
+async fn first_error_of_the_state_machine_is_kept_as_the_cause_of_the_exit() {
+    let (_folder, _log, mut machine) = Builder.build().await.unwrap();
+    for error in ["the cause", "a consequence"] {
+        machine.apply(stream::iter([Err(DiskError::other(error))])).await.unwrap_err();
+    }
+    assert_eq!(machine.durability().failure().as_deref(), Some("the cause"));
+}
+
+#[tokio::test]
 async fn damaged_snapshot_ahead_of_the_state_does_not_prevent_the_start() {
     let (_folder, mut log, mut machine) = Builder.build().await.unwrap();
     log.save_vote(&Vote::new(1, 0)).await.unwrap();

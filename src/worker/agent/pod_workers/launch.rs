@@ -220,3 +220,29 @@ fn read_seccomp(kubelet_dir: &Path, name: &str) -> Result<String, String> {
     let path = kubelet_dir.join("seccomp").join(runtime_spec::absolute(name).trim_start_matches('/'));
     fs::read_to_string(&path).map_err(|error| format!("cannot load seccomp profile {}: {error}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn earlier_resolv_conf_is_mounted_only_while_the_router_is_pending() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, container) = (PodFolders::unopened(dir.path()), Container::default());
+        let pod = json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u"}, "spec": {"containers": []}});
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let mounted = |name_server: Option<Ipv4Addr>, is_pending: bool| {
+            let files = managed_files(&folder, &pod, &container, 0, &[], name_server, is_pending).unwrap();
+            files
+                .into_iter()
+                .find(|(inside, _)| *inside == RESOLV_CONF)
+                .map(|(_, path)| fs::read_to_string(path).unwrap())
+        };
+        assert_eq!(mounted(None, true), None, "none was written yet");
+        let written = mounted(Some(Ipv4Addr::new(192, 0, 2, 10)), false).unwrap();
+        assert!(written.contains("nameserver 192.0.2.10"), "{written}");
+        assert_eq!(mounted(None, true), Some(written));
+        assert_eq!(mounted(None, false), None, "without a router the engine writes it");
+    }
+}

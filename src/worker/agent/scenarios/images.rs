@@ -1,4 +1,4 @@
-//! Who may use the images of a node.
+//! Who may use the images of a node, and when they are pulled.
 
 use super::*;
 use base64::Engine;
@@ -144,4 +144,50 @@ async fn pulls_of_one_tag_do_not_overlap() {
     drop(pulls);
     ready(&cluster).await;
     agent.stop().await;
+}
+
+/// Fails a pull while the pod lacks the object at `path`, and another one once it has it. That must count as the first failure.
+async fn assert_pull_backoff_is_reset_by(mut pod: Value, path: &str, object: Value) {
+    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let master = Master::start(&cluster).await;
+    let mut pulls = sim.intercept_pulls();
+    let failure = |reason: &str| runtime::Error::ImagePull { reference: "web:1".into(), reason: reason.into() };
+    cluster.enforces_handlers.store(true, Ordering::Relaxed);
+    pod["spec"]["containers"][0]["imagePullPolicy"] = json!("Always");
+    cluster.put(POD, pod);
+    let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
+    next_pull(&mut pulls).await.send((None, Err(failure("early failure")))).unwrap();
+    let is_blocked = |event: &Value| event["reason"] == "FailedMount" || event["reason"] == "FailedCreatePodSandBox";
+    eventually("both failures", async || {
+        has_event(&cluster, "early failure") && cluster.all("/events/").iter().any(is_blocked)
+    })
+    .await;
+
+    cluster.put(path, object);
+    next_pull(&mut pulls).await.send((None, Err(failure("late failure")))).unwrap();
+    let waiting = eventually("the status has the late failure", async || {
+        let waiting = cluster.get(POD)?["status"]["containerStatuses"][0]["state"]["waiting"].clone();
+        waiting["message"].to_string().contains("late failure").then_some(waiting)
+    })
+    .await;
+    assert_eq!(waiting["reason"], "ErrImagePull", "{waiting}");
+    drop(pulls);
+    agent.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pull_backoff_is_reset_when_the_volumes_recover() {
+    let mut wanted = pod(server());
+    wanted["spec"]["serviceAccountName"] = json!("robot");
+    objects::defaulting::add_service_account(&mut wanted, &json!({}), "abcde");
+    let root = json!({"metadata": {"name": "kube-root-ca.crt"}, "data": {"ca.crt": "PEM"}});
+    assert_pull_backoff_is_reset_by(wanted, "/api/v1/namespaces/ns/configmaps/kube-root-ca.crt", root).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pull_backoff_is_reset_when_the_sandbox_recovers() {
+    let mut wanted = pod(server());
+    wanted["spec"]["runtimeClassName"] = json!("c");
+    let class = json!({"metadata": {"name": "c"}, "handler": "runc"});
+    assert_pull_backoff_is_reset_by(wanted, "/apis/node.k8s.io/v1/runtimeclasses/c", class).await;
 }

@@ -34,6 +34,10 @@ pub struct Facts {
     pub has_image: bool,
     /// Whether it has that image after a load. Every load fails, as the second of two concurrent ones does.
     pub has_image_after_load: bool,
+    /// The bodies of the requests to create the container. The last one is its `Config`.
+    pub created: Vec<Value>,
+    /// How often it was removed.
+    pub removals: usize,
 }
 
 pub struct FakeEngine {
@@ -54,10 +58,11 @@ impl FakeEngine {
         let facts = Arc::new(Mutex::new(facts));
         let shared = facts.clone();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let response = answer(request.uri().path(), &labels, &mut shared.lock().unwrap());
+            let (labels, shared) = (labels.clone(), shared.clone());
             async move {
-                // An unread body would close the connection while the client still writes.
-                let _ = request.into_body().collect().await;
+                let (head, body) = request.into_parts();
+                let sent = body.collect().await.unwrap_or_default().to_bytes();
+                let response = answer(head.uri.path(), &sent, &labels, &mut shared.lock().unwrap());
                 Ok::<_, Infallible>(response)
             }
         });
@@ -73,22 +78,31 @@ impl FakeEngine {
     }
 }
 
-fn answer(path: &str, labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>> {
+fn answer(path: &str, sent: &[u8], labels: &Value, facts: &mut Facts) -> Response<Full<Bytes>> {
     let event = |(action, signal): &(&str, &str)| {
         let mut attributes = labels.clone();
         attributes["signal"] = json!(signal);
         format!("{}\n", json!({"Action": action, "Actor": {"ID": ID, "Attributes": attributes}}))
     };
+    let config = facts.created.last().cloned().unwrap_or_else(|| json!({"Labels": labels}));
     let body = match path.trim_start_matches("/v1.41").replace(ID, "ID").as_str() {
         "/version" => json!({"ApiVersion": "1.41", "Arch": "amd64"}).to_string(),
         "/info" => json!(facts.info.as_object().cloned().unwrap_or_default()).to_string(),
         "/events" => facts.events.iter().map(event).collect(),
         "/containers/json" => json!([{"Id": ID, "State": facts.state["Status"], "Labels": labels}]).to_string(),
-        "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": {"Labels": labels},
+        "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": config,
             "HostConfig": {"Memory": facts.memory_limit}})
         .to_string(),
         "/containers/ID/stats" => format!("{}\n", json!({"memory_stats": {}})),
-        "/containers/ID/update" => json!({}).to_string(),
+        "/containers/ID/update" | "/containers/ID/start" => json!({}).to_string(),
+        "/containers/create" => {
+            facts.created.push(serde_json::from_slice(sent).unwrap());
+            json!({"Id": ID, "Warnings": []}).to_string()
+        }
+        "/containers/ID" => {
+            facts.removals += 1;
+            String::new()
+        }
         "/containers/ID/attach" => {
             facts.state = facts.state_at_attach.clone();
             let upgrade = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS);

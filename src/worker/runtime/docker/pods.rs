@@ -485,6 +485,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn sandbox_with_an_invisible_namespace_is_replaced_by_one_with_the_hook() {
+        // No process has this ID.
+        let state = json!({"Status": "running", "Running": true, "Pid": i32::MAX});
+        let engine = FakeEngine::start(Facts { state, has_image: true, ..Default::default() });
+        let pod = crate::PodRef { namespace: "default".into(), name: "web".into(), uid: "uid".into() };
+        let spec = SandboxSpec { pod, address: Some([192, 0, 2, 1].into()), ..Default::default() };
+        for _ in 0..4 {
+            engine.docker.run_pod(spec.clone()).await.unwrap();
+        }
+        let facts = engine.facts.lock().unwrap();
+        let has_hook: Vec<bool> = facts.created.iter().map(|body| body["NetworkDisabled"].is_null()).collect();
+        assert_eq!(has_hook, [false, true, false, true, false, true, true], "the fourth gets the hook at once");
+        assert_eq!(facts.removals, 3);
+    }
+
+    #[tokio::test]
     async fn a_list_does_not_inspect_a_container_that_is_being_started() {
         let engine = FakeEngine::start(Facts { state: json!({"Status": "created"}), ..Default::default() });
         let starting = CachedItem {
