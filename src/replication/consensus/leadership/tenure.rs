@@ -34,8 +34,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 const QUORUM_LOST_MAX: u32 = 4;
 /// Longest wait for the first entry of a tenure while no follower makes progress: well above several syncs of a slow disk.
 const BEGIN_DEADLINE: Duration = Duration::from_secs(5);
-/// Pause after that entry was refused, as it also is until openraft itself has heard of a quorum.
-const BEGIN_AGAIN_AFTER: Duration = Duration::from_millis(2);
 /// A write to the disk is slow from this fraction of the longest stall on.
 pub const SLOW_WRITE_DIVISOR: u32 = 8;
 
@@ -260,13 +258,16 @@ async fn begin(inner: &Inner, vote: Vote) -> Result<Token, End> {
         warn!(%error, "failed to encode the leader's first log entry");
         End::NoProgress
     })?;
+    let quorum_acked = inner.raft.metrics().borrow_watched().last_quorum_acked;
     let written = submit(&inner.raft, payload).await.map_err(|_| End::Stopped)?;
     tokio::select! {
         written = written => match written.map_err(|_| End::Stopped)? {
             Ok(written) => Ok(Token(written.log_id.index)),
             Err(error) => {
-                debug!(%error, "lost leadership before the first log entry was committed");
-                tokio::time::sleep(BEGIN_AGAIN_AFTER).await;
+                debug!(%error, "the leader's first log entry was not committed");
+                // openraft also refuses entries until a quorum has answered it. The caller tries again in any case.
+                let has_changed = |seen: &Metrics| seen.last_quorum_acked != quorum_acked || leads(seen) != Some(vote);
+                let _ = inner.raft.wait(Some(CHECK_EVERY)).metrics(has_changed, "a quorum or another vote").await;
                 Err(End::Deposed)
             }
         },
