@@ -214,7 +214,13 @@ impl Consensus {
             let _ = timeout(STOP_DEADLINE, raft.shutdown()).await;
             return Err(error);
         }
-        let handles = Arc::new(Handles { raft: raft.clone(), log: log.clone(), writer, snapshots: receiver });
+        let handles = Arc::new(Handles {
+            raft: raft.clone(),
+            log: log.clone(),
+            writer,
+            snapshots: receiver,
+            followers: Arc::clone(&followers),
+        });
         monitor.attach(&handles);
         let (reads, reads_queue) = Reads::new();
         let (forwarder, forward_queue) = Forwarder::new();

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use super::ledger::{Condition, Ledger, Record};
 use super::record;
 use super::report::{Mark, Position, Report, Sample, Span, exclude_each_other};
+use crate::network::followers::{Followers, reached_by_quorum};
 use crate::raft_storage::log_store::{BeforeVote, LogStore};
 use crate::raft_storage::snapshot_receiver::SnapshotReceiver;
 use crate::raft_storage::writer::{Job, Writer};
@@ -44,6 +45,7 @@ pub struct Handles {
     pub snapshots: SnapshotReceiver,
     pub log: LogStore,
     pub writer: Writer,
+    pub followers: Arc<Followers>,
 }
 
 /// The ledger of this master, shared by its tasks and connections.
@@ -232,20 +234,20 @@ impl Monitor {
         mut ids: impl Iterator<Item = LogId>,
     ) -> Result<(), &'static str> {
         let handles = self.handles().ok_or("this master is stopping")?;
-        let (own_term, own_vote, applied) = {
+        let (own_term, own_vote, committed) = {
             let metrics = handles.raft.metrics();
             let seen = metrics.borrow_watched();
-            (seen.current_term, seen.vote, seen.last_applied)
+            (seen.current_term, seen.vote, [seen.last_applied, seen.local_committed])
         };
         let term = vote.leader_id.term;
         let second_leader = own_vote.is_committed() && own_vote.leader_id.term == term && own_vote != vote;
-        let excluded = applied.is_some_and(|applied| ids.any(|id| exclude_each_other(id, applied)));
+        let excluded = ids.any(|id| committed.iter().flatten().any(|own| exclude_each_other(id, *own)));
         // A deposed leader may have other entries; openraft refuses it.
         if term >= own_term && (second_leader || excluded) {
             if !self.ledger().record_contradiction(from, Instant::now()) {
                 self.halt(Halt::Diverged);
             }
-            return Err("the entries conflict with those that this master has applied");
+            return Err("the entries conflict with those that this master has committed");
         }
         // Once this master is back in that term, openraft refuses the leader and tells it why.
         if self.lost_term().is_some_and(|lost| term.max(own_term) < lost) {
@@ -339,8 +341,10 @@ impl Monitor {
         let last = handles.raft.data_metrics().borrow_watched().last_log;
         let metrics = handles.raft.metrics();
         let seen = metrics.borrow_watched();
-        let confirmed =
-            seen.last_quorum_acked.is_some_and(|at| openraft::Instant::elapsed(&at.into_inner()) < self.lease);
+        let now = Instant::now();
+        let contact = |id| if id == self.id { Some(now) } else { handles.followers.get(id, seen.vote).contact };
+        // openraft's time of the last quorum also counts appends that were answered without a message.
+        let confirmed = || reached_by_quorum(seen.membership_config.membership().get_joint_config(), contact);
         let voters: BTreeSet<u64> = seen.membership_config.membership().voter_ids().collect();
         Position {
             incarnation: self.incarnation,
@@ -348,7 +352,7 @@ impl Monitor {
             progress: Mark { term: seen.vote.leader_id.term, committed: seen.last_applied },
             last,
             span,
-            leads: seen.state == ServerState::Leader && (confirmed || voters.iter().eq([&self.id])),
+            leads: seen.state == ServerState::Leader && confirmed().is_some_and(|at| now < at + self.lease),
             voters,
         }
     }
