@@ -49,6 +49,9 @@ pub struct Arguments {
     /// Give up a size whose pods are not all ready after this long, and save how many are
     #[arg(long, default_value_t = 1_800)]
     fill_seconds: u64,
+    /// How often the leader of each cluster is killed and restarted
+    #[arg(long, default_value_t = 3)]
+    failovers: u16,
     /// Stop after the hold: kill neither the leader nor nodes
     #[arg(long)]
     no_failures: bool,
@@ -119,12 +122,14 @@ impl Cluster {
         if arguments.no_failures {
             return Ok(());
         }
-        let not_ready = self.not_ready();
-        let (member, times) = Box::pin(failover::measure(&self.plane)).await?;
-        let mut metrics = times.to_vec();
-        let outcome = Box::pin(self.restart(member, &mut metrics)).await;
-        metrics.push(("not_ready", (self.not_ready() - not_ready) as f64));
-        results.record(key("leader"), &metrics).and(outcome)?;
+        for _ in 0..arguments.failovers {
+            let not_ready = self.not_ready();
+            let (member, times) = Box::pin(failover::measure(&self.plane)).await?;
+            let mut metrics = times.to_vec();
+            let outcome = Box::pin(self.restart(member, &mut metrics)).await;
+            metrics.push(("not_ready", (self.not_ready() - not_ready) as f64));
+            results.record(key("leader"), &metrics).and(outcome)?;
+        }
         results.record(key("nodes"), &self.kill_nodes().await?)
     }
 
