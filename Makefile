@@ -66,7 +66,7 @@ reference: tools-build tools-nextest
 
 LINTS := tidy scripts clippy rustdoc
 
-# Everything that CI runs. It ends with the time of each phase and the slowest tests.
+# Everything that CI runs. It ends with the time of each phase, and the slowest and the failed tests.
 test: tools-build tools-lint
 	@$(IN_TREE) tests/tools/timings.py --report $(BARQUE_BUILD)/junit.xml tools $(LINTS) build tests
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs make targets one after the other until one fails, then prints the time of each, and the slowest tests.
+"""Runs make targets one after the other until one fails, then prints their times and the slowest and failed tests.
 
 CPU time is that of the whole machine, so that it includes the Docker engine, containers and detached clusters.
 """
@@ -14,6 +14,8 @@ import time
 from xml.etree import ElementTree
 
 SLOWEST = 10
+FAILURES_MAX = 5
+PANIC_LINES_MAX = 8
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,6 +51,16 @@ def print_slowest(report: pathlib.Path) -> None:
         print(f"{clock(seconds):>6}  {name}")
 
 
+def print_failures(report: pathlib.Path) -> None:
+    """Repeats each test's first panic, which its diagnostics may have pushed out of a truncated log."""
+    failed = [case for case in ElementTree.parse(report).iter("testcase") if case.find("failure") is not None]
+    for case in failed[:FAILURES_MAX]:
+        lines = case.findtext("system-err", "").splitlines()
+        first = next((number for number, line in enumerate(lines) if " panicked at " in line), None)
+        shown = lines[-PANIC_LINES_MAX:] if first is None else lines[first : first + PANIC_LINES_MAX]
+        print(f"\nFailed: {case.get('classname')} {case.get('name')}", *shown, sep="\n  ")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--report", type=pathlib.Path, help="the JUnit report that one of the phases writes")
@@ -65,6 +77,7 @@ def main() -> int:
             break
     if arguments.report and arguments.report.exists():
         print_slowest(arguments.report)
+        print_failures(arguments.report)
     print_phases(phases)
     if status != 0:
         print(f"\nThe phase {phases[-1].name} failed.")
