@@ -8,6 +8,10 @@ use netlink_packet_route::AddressFamily;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use std::io;
 use std::net::Ipv4Addr;
+use tokio::sync::Semaphore;
+
+/// Limits concurrent dumps: each takes a thread, and a drain ends many pods at once.
+static DUMPS: Semaphore = Semaphore::const_new(4);
 
 /// The bit of `TCP_LISTEN` in a set of socket states.
 const LISTENING: u32 = 1 << 10;
@@ -24,7 +28,13 @@ impl Router {
     /// When the pod's network namespace cannot be entered, or its sockets cannot be listed.
     pub async fn backlogged_ports(&self, address: Ipv4Addr) -> Result<Vec<u16>, Error> {
         let Some(namespace) = self.pod_namespace(address).await else { return Ok(Vec::new()) };
-        inside(&namespace, backlogged_ports).await?.map_err(Error::Listeners)
+        // The semaphore is never closed. The thread holds the permit, because the caller may give up.
+        let permit = DUMPS.acquire().await.ok();
+        let list = move || {
+            let _permit = permit;
+            backlogged_ports()
+        };
+        inside(&namespace, list).await?.map_err(Error::Listeners)
     }
 }
 
