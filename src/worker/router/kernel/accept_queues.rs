@@ -2,7 +2,7 @@
 
 use super::connections::{LOOK_UP, TCP};
 use super::netlink::{dump, open};
-use super::programs::inside;
+use super::programs::{inside, with_permit};
 use super::{Error, Router};
 use netlink_packet_route::AddressFamily;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
@@ -28,13 +28,7 @@ impl Router {
     /// When the pod's network namespace cannot be entered, or its sockets cannot be listed.
     pub async fn backlogged_ports(&self, address: Ipv4Addr) -> Result<Vec<u16>, Error> {
         let Some(namespace) = self.pod_namespace(address).await else { return Ok(Vec::new()) };
-        // The semaphore is never closed. The thread holds the permit, because the caller may give up.
-        let permit = DUMPS.acquire().await.ok();
-        let list = move || {
-            let _permit = permit;
-            backlogged_ports()
-        };
-        inside(&namespace, list).await?.map_err(Error::Listeners)
+        inside(&namespace, with_permit(&DUMPS, backlogged_ports).await).await?.map_err(Error::Listeners)
     }
 }
 

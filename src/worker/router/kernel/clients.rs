@@ -1,7 +1,7 @@
 //! The recent TCP clients of a pod, from the router's conntrack table.
 
 use super::conntrack::{self, End};
-use super::programs::inside;
+use super::programs::{inside, with_permit};
 use super::{Error, Router};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -34,10 +34,7 @@ impl Router {
         is_wanted: impl Fn(&Connection) -> bool + Send + 'static,
         most: usize,
     ) -> Result<Vec<(Connection, Duration)>, Error> {
-        // The semaphore is never closed. The thread holds the permit, because the caller may give up.
-        let permit = DUMPS.acquire().await.ok();
         let list = move || {
-            let _permit = permit;
             let mut latest = BTreeMap::<Ipv4Addr, (Connection, Duration)>::new();
             let listed = conntrack::list_to(pod, |end, idle| {
                 let (connection, address) = (Connection { client: end.here, server: end.there }, *end.here.ip());
@@ -48,7 +45,7 @@ impl Router {
             });
             listed.map(|()| latest.into_values().collect())
         };
-        inside(&self.0.path, list).await?.map_err(Error::Clients)
+        inside(&self.0.path, with_permit(&DUMPS, list).await).await?.map_err(Error::Clients)
     }
 
     /// Whether a client on this node opened `connection` to the pod's own address, and not to a Service.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 /// How long one run may take; a table with ten thousand Services takes below one second.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -23,6 +23,16 @@ where
     F: FnOnce() -> T + Send + 'static,
 {
     on_thread(Some(namespace), job).await
+}
+
+/// Waits for a permit and moves it into `job`, so that a thread still counts after its caller has given up.
+pub(super) async fn with_permit<T>(limit: &'static Semaphore, job: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    // The semaphores are never closed.
+    let permit = limit.acquire().await.ok();
+    move || {
+        let _permit = permit;
+        job()
+    }
 }
 
 /// As [`inside`]; without a namespace the thread stays in the caller's, which needs no privileges.
@@ -153,6 +163,14 @@ fn package(program: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn job_holds_its_permit_until_it_returns() {
+        static LIMIT: Semaphore = Semaphore::const_new(1);
+        let job = with_permit(&LIMIT, || LIMIT.available_permits()).await;
+        assert_eq!(job(), 0);
+        assert_eq!(LIMIT.available_permits(), 1);
+    }
 
     #[tokio::test]
     async fn program_killed_by_a_signal_returns_an_error_naming_the_signal() {
