@@ -176,7 +176,11 @@ enum What {
         runs: usize,
     },
     /// Measures failover and needless elections for several timers on disks of several speeds
-    Timers,
+    Timers {
+        /// Latencies of an fsync on every master's disk
+        #[arg(long, value_delimiter = ',', default_values_t = [1, 20, 50, 100, 300])]
+        sync_ms: Vec<u64>,
+    },
     /// Keeps the processors busy: no leader may change without a failure, as none of etcd's does beside it
     Busy {
         /// How long
@@ -222,7 +226,7 @@ fn main() -> ExitCode {
             What::Campaign { .. }
                 | What::Rollout { .. }
                 | What::Planted { .. }
-                | What::Timers
+                | What::Timers { .. }
                 | What::Database { .. }
                 | What::Restore { .. }
                 | What::ApiAddress { .. }
@@ -316,7 +320,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         What::Busy { minutes, loops } => busy(*minutes, *loops).await,
         // It has run already.
         What::Network(_) | What::Lease(_) => Ok(true),
-        What::Timers => campaign::sweep().await,
+        What::Timers { sync_ms } => campaign::sweep(sync_ms).await,
         What::Numbers(how)
         | What::Leader(how)
         | What::Followers(how)

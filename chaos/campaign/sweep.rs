@@ -15,8 +15,6 @@ use crate::{Fleet, Trouble};
 
 /// Heartbeat, shortest and longest election timeout, in milliseconds; the second row is the default.
 const TIMERS: [(u64, u64, u64); 3] = [(30, 80, 180), (60, 150, 350), (120, 300, 700)];
-/// How long a sync takes, in milliseconds, on every master's disk.
-const SYNCS: [u64; 5] = [1, 20, 50, 100, 300];
 /// How long writers write while nothing else happens.
 const STEADY: Duration = Duration::from_secs(10);
 /// Writers on each master.
@@ -24,14 +22,14 @@ const WRITERS: usize = 2;
 /// How often the leader is killed.
 const KILLS: usize = 3;
 
-/// Prints a row for each setting and speed. Measures, and promises nothing: always true.
+/// Prints a row for each setting and fsync latency. It checks no limit, so it always returns `true`.
 ///
 /// # Errors
 /// [`Error`] when a cluster cannot be driven.
-pub async fn run() -> Result<bool, Error> {
+pub async fn run(syncs_ms: &[u64]) -> Result<bool, Error> {
     let mut rows = Vec::new();
     for (heartbeat, election_min, election_max) in TIMERS {
-        for sync in SYNCS {
+        for &sync in syncs_ms {
             let timers = Timers { heartbeat, election_min, election_max, ..Timers::PRODUCTION };
             let [elections, rate, failover] = match one(timers, Duration::from_millis(sync)).await {
                 Ok((elections, rate, failover)) => [
