@@ -40,13 +40,13 @@ def test_repeating_init_and_join_changes_nothing(lab: Lab) -> None:
 
 
 def interrupt(machine: Machine, command: str, step: str, signal: str) -> None:
-    """Sends the command a signal as soon as it begins the step. Only a terminal shows that."""
+    """Sends the command one signal as soon as it begins the step. Only a terminal shows that, and may redraw it."""
     machine.run(
-        f"""set -m; rm -f /tmp/screen; mkfifo /tmp/screen
+        f"""set -m; sent=; rm -f /tmp/screen; mkfifo /tmp/screen
         script --quiet --return --command 'echo $$ >/tmp/pid; exec {command} </dev/null' /dev/null >/tmp/screen &
         while IFS= read -r -N1 character; do
           shown+=$character
-          if [[ $shown == *'… {step}' ]]; then kill -{signal} $(</tmp/pid); sent=yes; fi
+          if [[ -z $sent && $shown == *'… {step}' ]]; then kill -{signal} $(</tmp/pid); sent=yes; fi
         done </tmp/screen
         echo "$shown"
         ! wait $! && test -n "$sent"
