@@ -39,8 +39,19 @@ def fault(cluster: Cluster, kind: str, machine: Machine) -> Iterator[None]:
 
 
 def test_no_acknowledged_write_is_lost_in_thirty_faults(lab: Lab) -> None:
-    cluster, faults = lab.replicas(), list(itertools.product(FAULTS, ("primary", "secondary")))
+    faults = list(itertools.product(FAULTS, ("primary", "secondary")))
     random.Random(1).shuffle(faults)
+    write_through_faults(lab, faults)
+
+
+def test_writes_continue_after_one_fault_of_each_part(lab: Lab) -> None:
+    """A short run for the failover times: no guest has to boot again."""
+    write_through_faults(lab, [("unplugged", "secondary"), ("cut link", "secondary"), ("pause", "primary")])
+
+
+def write_through_faults(lab: Lab, faults: list[tuple[str, str]]) -> None:
+    """Injects each kind of fault into the node with that role, and checks that no acknowledged write is lost."""
+    cluster = lab.replicas()
     writer = Writer(cluster)
     nodes = writer.settle()
     writer.exec("head -c 16000000 /dev/urandom >/data/unchanged; sync /data/unchanged")
