@@ -177,7 +177,7 @@ enum What {
     },
     /// Measures failover and needless elections for several timers on disks of several speeds
     Timers {
-        /// Latencies of an fsync on every master's disk
+        /// Latencies of an fsync on every master's disk, in milliseconds and separated by commas
         #[arg(long, value_delimiter = ',', default_values_t = [1, 20, 50, 100, 300])]
         sync_ms: Vec<u64>,
     },

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
-/// How long one run may take; a table with ten thousand Services takes below one second.
+/// How long one run may take; a table with ten thousand Services takes about a second.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs a job in a network namespace, on a thread that exits with it. Sockets and processes that it creates stay in the
