@@ -5,6 +5,7 @@ mod layers;
 mod links;
 mod simulated;
 mod test_code;
+mod test_groups;
 mod typed_views;
 
 use std::fs;
