@@ -1,7 +1,8 @@
-//! A test that takes several slots of nextest belongs to no test group.
+//! A test that takes several nextest slots must not be in a test group.
 //!
 //! nextest 0.9.143 starts the queued tests of a group only when another test of that group ends. If too few slots are free when the
 //! last one ends, the rest of the group never runs, and the run fails with "tests were not run".
+//! Its dependency future-queue has the fix from version 0.4.1.
 
 use crate::read;
 
