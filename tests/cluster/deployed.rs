@@ -169,6 +169,20 @@ impl Place {
         must(admin.print_kubeconfig(&self.dir, &servers.join(",")));
     }
 
+    /// Runs the agent of `new-node`, which joins this master. Returns it with the directory of its volumes.
+    pub fn start_simulated_node(&self, kubeconfig: &Path) -> (Running, PathBuf) {
+        let [dir, token, config, log] = ["node", "token", "json", "node-log"].map(|name| self.dir.with_extension(name));
+        let create = ["token", "create", "--role", "node", "--kubeconfig", &kubeconfig.to_string_lossy()];
+        std::fs::write(&token, barque(&create)).expect("a file");
+        let [port, gateway] = free_ports();
+        let file = serde_json::json!({
+            "name": "new-node", "dir": dir, "kubeletDir": dir.join("kubelet"), "masters": [self.api], "tokenFile": token,
+            "address": "127.0.0.1", "port": port, "gateway": format!("127.0.0.1:{gateway}"), "runtime": "sim",
+        });
+        std::fs::write(&config, file.to_string()).expect("a file");
+        (Running::barque(&["node", "--config", &config.to_string_lossy()], &log), dir.join("agent/volumes"))
+    }
+
     /// An administrator who speaks to this master alone.
     pub fn caller(&self) -> Caller {
         let folder = tempfile::tempdir().expect("a folder");

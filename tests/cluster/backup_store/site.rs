@@ -10,7 +10,7 @@ use serde_json::json;
 use testkit::{require, until};
 
 use super::{BARQUE, CLAIM, NEEDS, Shop};
-use crate::deployed::{Place, Running, free_ports, kubectl};
+use crate::deployed::{Place, Running, kubectl};
 
 pub fn restore(place: &Place, recovery: &Path, flags: &[&str]) -> Result<String, String> {
     let mut command = Command::new(BARQUE);
@@ -22,17 +22,11 @@ pub fn restore(place: &Place, recovery: &Path, flags: &[&str]) -> Result<String,
 pub fn start(place: &Place, kubeconfig: &Path) -> ([Running; 2], String) {
     let master = place.start_ready();
     place.kubeconfig(kubeconfig, &[&place.api]);
-    let [dir, token, config, log] = ["node", "token", "json", "node-log"].map(|name| place.dir.with_extension(name));
-    fs::write(&token, administer(kubeconfig, "token create --role node").unwrap()).unwrap();
-    let [port, gateway] = free_ports();
-    let file = json!({"name": "new-node", "dir": dir, "kubeletDir": dir.join("kubelet"), "masters": [place.api],
-        "tokenFile": token, "address": "127.0.0.1", "port": port, "gateway": format!("127.0.0.1:{gateway}"), "runtime": "sim"});
-    fs::write(&config, file.to_string()).unwrap();
-    let node = Running::barque(&["node", "--config", config.to_str().unwrap()], &log);
+    let (node, volumes) = place.start_simulated_node(kubeconfig);
     let get = |what: &str| kubectl(kubeconfig, &format!("-n shop get {what}")).unwrap_or_default();
     until("the pod", || get("pod db-0 -o jsonpath={.status.phase},{.spec.nodeName}") == "Running,new-node");
     let volume = get("pvc data-db-0 -o jsonpath={.spec.volumeName}");
-    ([master, node], fs::read_to_string(dir.join("agent/volumes").join(volume).join("data/rows")).unwrap())
+    ([master, node], fs::read_to_string(volumes.join(volume).join("data/rows")).unwrap())
 }
 
 pub fn administer(kubeconfig: &Path, line: &str) -> Result<String, harness::Error> {

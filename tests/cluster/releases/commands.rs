@@ -1,10 +1,10 @@
 //! The command lines of earlier releases go on working.
 
-use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0};
+use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0};
 
 #[test]
 fn every_command_and_flag_of_an_earlier_release_still_exists() {
-    for release in [RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0] {
+    for release in [RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0] {
         for line in std::fs::read_to_string(release.file("commands")).expect("a list").lines() {
             let (command, flags) = line.split_once(':').expect(line);
             let help = crate::deployed::barque(&command.split(' ').skip(1).chain(["-h"]).collect::<Vec<_>>());

@@ -8,11 +8,30 @@ use harness::Cluster;
 use serde_json::{Value, json};
 use testkit::until;
 
-use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, assert_intact, chain, level, run};
+use super::{
+    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, Release, SHAPE, ask, assert_intact, chain, level, run,
+};
 use crate::deployed::BARQUE;
 
 /// Recreated by the cluster itself as time goes by: no promise rests on those that were there.
 const PASSING: [&str; 4] = ["leases.coordination.k8s.io", "endpoints", "endpointslices.discovery.k8s.io", "pods"];
+
+/// The revisions and times at which a release journaled four changes: the ConfigMap `settings` was created and changed,
+/// and `deleted` was created and deleted.
+type Journal = [(u64, &'static str); 4];
+
+const JOURNAL_0_3_0: Journal = [
+    (266, "2026-12-29T11:34:21.507Z"),
+    (267, "2026-12-29T11:34:21.88Z"),
+    (268, "2026-12-29T11:34:22.467Z"),
+    (269, "2026-12-29T11:34:23.019Z"),
+];
+const JOURNAL_0_4_0: Journal = [
+    (270, "2027-01-03T02:28:09.947Z"),
+    (271, "2027-01-03T02:28:10.131Z"),
+    (272, "2027-01-03T02:28:10.272Z"),
+    (273, "2027-01-03T02:28:10.476Z"),
+];
 
 /// Starts the cluster in the folder that a release has left.
 fn open_folder(release: Release) -> Cluster {
@@ -80,10 +99,10 @@ fn assert_backup_is_restored(release: Release, check: impl FnOnce(&Path)) {
     check(&kubeconfig);
 }
 
-/// Asserts that a cluster has the custom resource and the journal that release 0.3.0 left, and undeletes from that journal.
+/// Asserts that a cluster has the custom resource and the journal that a release left, and undeletes from that journal.
 ///
 /// Entries expire by the time of the log, which does not jump when a cluster starts: the age of the files does not matter.
-fn assert_has_order_and_journal(kubeconfig: &Path) {
+fn assert_has_order_and_journal(kubeconfig: &Path, journal: Journal) {
     let kubectl = |line: &str| until(line, || crate::deployed::kubectl(kubeconfig, line));
     let barque = |line: &str| ask(Path::new(BARQUE), kubeconfig, line);
     assert_eq!(kubectl("get orders.shop.example first -n shop -o jsonpath={.spec.n}"), "1");
@@ -94,20 +113,17 @@ fn assert_has_order_and_journal(kubeconfig: &Path) {
         let changes = changes.as_array().expect("changes").iter();
         changes.map(|it| json!([it["revision"], it["time"], it["verb"], it["user"], it["manager"]])).collect()
     };
+    let entry =
+        |(revision, time): (u64, &str), verb: &str, manager: &str| json!([revision, time, verb, "admin", manager]);
     let settings = changes("settings");
-    let expected = json!([
-        [266, "2026-12-29T11:34:21.507Z", "created", "admin", "kubectl-create"],
-        [267, "2026-12-29T11:34:21.88Z", "changed", "admin", "kubectl-patch"],
-    ]);
+    let expected =
+        json!([entry(journal[0], "created", "kubectl-create"), entry(journal[1], "changed", "kubectl-patch")]);
     assert_eq!(summary(&settings), expected);
     let diff = settings[1]["diff"].as_array().expect("a diff").iter().filter_map(Value::as_str);
     let changed: Vec<&str> = diff.filter(|line| line.starts_with(['-', '+'])).collect();
     assert_eq!(changed, [r#"-   a: "1""#, r#"+   a: "2""#]);
 
-    let expected = json!([
-        [268, "2026-12-29T11:34:22.467Z", "created", "admin", "kubectl-create"],
-        [269, "2026-12-29T11:34:23.019Z", "deleted", "admin", "kubectl"],
-    ]);
+    let expected = json!([entry(journal[2], "created", "kubectl-create"), entry(journal[3], "deleted", "kubectl")]);
     assert_eq!(summary(&changes("deleted")), expected);
     let restored = barque("undelete configmap/deleted -n shop").expect("the journal has its content");
     assert_eq!(restored["objects"][0]["result"], "restored", "{restored}");
@@ -136,12 +152,26 @@ fn release_0_2_0_backup_is_restored_with_every_object() {
 #[test]
 fn release_0_3_0_folder_opens_with_every_object_and_its_journal() {
     let cluster = assert_folder_opens(RELEASE_0_3_0);
-    assert_has_order_and_journal(&cluster.kubeconfig());
+    assert_has_order_and_journal(&cluster.kubeconfig(), JOURNAL_0_3_0);
     chain(&cluster);
 }
 
 #[test]
 fn release_0_3_0_backup_is_restored_with_every_object_and_its_journal() {
     testkit::require!(testkit::precondition::is_root(), "root");
-    assert_backup_is_restored(RELEASE_0_3_0, assert_has_order_and_journal);
+    assert_backup_is_restored(RELEASE_0_3_0, |kubeconfig| assert_has_order_and_journal(kubeconfig, JOURNAL_0_3_0));
+}
+
+#[test]
+fn release_0_4_0_folder_opens_with_every_object_and_its_journal_and_its_masters_agree() {
+    let cluster = assert_folder_opens(RELEASE_0_4_0);
+    assert_has_order_and_journal(&cluster.kubeconfig(), JOURNAL_0_4_0);
+    assert_intact(&cluster, "barque_state_comparisons_total");
+    chain(&cluster);
+}
+
+#[test]
+fn release_0_4_0_backup_is_restored_with_every_object_and_its_journal() {
+    testkit::require!(testkit::precondition::is_root(), "root");
+    assert_backup_is_restored(RELEASE_0_4_0, |kubeconfig| assert_has_order_and_journal(kubeconfig, JOURNAL_0_4_0));
 }

@@ -11,7 +11,9 @@ use state::level::LEVEL;
 use testkit::{PATIENCE, until};
 
 use super::rolling::{Load, assert_cannot_return, follow, follower, replace, upgrade};
-use super::{RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, Release, SHAPE, ask, assert_intact, chain, level, run};
+use super::{
+    RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, Release, SHAPE, ask, assert_intact, chain, level, run,
+};
 use crate::deployed::{BARQUE, Place, Running, barque, kubectl};
 
 /// The program of an earlier release; `None` without `BARQUE_RELEASED`.
@@ -256,6 +258,92 @@ fn release_0_3_0_masters_and_agents_lead_follow_and_join_beside_new_ones_with_eq
     assert_unknown_certificates_are_revoked(&cluster, &issued_by_old);
 }
 
+#[test]
+fn release_0_4_0_masters_and_agents_work_beside_new_ones_with_equal_states_and_one_backup_store() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program(RELEASE_0_4_0, folder.path()), "BARQUE_RELEASED");
+    let new = Path::new(BARQUE);
+    let cluster = Cluster::for_failover(&old, Shape { nodes: 2, ..SHAPE }).expect("a cluster of that release");
+    let load = Load::start(&cluster);
+    start_database_with_backups(&cluster, folder.path());
+    back_up_rows(&cluster, "written by the old release");
+    let issued = cluster.administer("kubeconfig --user alice --role view").expect("a kubeconfig");
+    cluster.administer("revoke user/alice").expect("a revocation");
+
+    // A new master and a new agent join under an old leader. Then the others are upgraded.
+    let cluster = cluster.with_program(new);
+    join_master_and_agent(&cluster, env!("CARGO_PKG_VERSION"));
+    write(&cluster, "one");
+    assert_masters_agree(&cluster, &load);
+    assert_intact(&cluster, "barque_state_comparisons_total");
+    assert_eq!(follow(new, &cluster).len(), 3, "two masters and an agent differ in their release alone");
+    undelete_settings(new, &cluster, "one");
+    assert_is_revoked(&cluster, &issued, "alice");
+    assert_eq!(restore_rows(&cluster), "written by the old release");
+    back_up_rows(&cluster, "written by the new release");
+
+    // An old master and an old agent join under a new leader. Then the others go back, on what they have written.
+    let cluster = cluster.with_program(&old);
+    join_master_and_agent(&cluster, RELEASE_0_4_0.version);
+    write(&cluster, "two");
+    assert_masters_agree(&cluster, &load);
+    assert_intact(&cluster, "barque_state_comparisons_total");
+    assert_eq!(follow(&old, &cluster).len(), 3);
+    undelete_settings(&old, &cluster, "two");
+    assert_is_revoked(&cluster, &issued, "alice");
+    assert_eq!(restore_rows(&cluster), "written by the new release");
+    assert_eq!(level(&cluster.kubeconfig()), RELEASE_0_4_0.level);
+
+    // Forward again, to the end of the upgrade.
+    let cluster = cluster.with_program(new);
+    assert_eq!(follow(new, &cluster).len(), 5);
+    let finished = until("the end of the upgrade", || upgrade(new, &cluster, "finish"));
+    assert!(finished["before"] == RELEASE_0_4_0.level && finished["level"] == LEVEL, "{finished}");
+    assert_intact(&cluster, "barque_state_comparisons_total");
+    load.end(&cluster);
+    chain(&cluster);
+}
+
+/// Starts the pod `db-0` with a claim, and enables backups to a directory below `folder`. The pod runs on node-2,
+/// because [`join_master_and_agent`] empties the folder of node-1.
+fn start_database_with_backups(cluster: &Cluster, folder: &Path) {
+    let labels = json!({"app": "db"});
+    let claim = json!({"metadata": {"name": "data", "annotations": {"backup.barque/schedule": "never"}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}}});
+    let container = json!({"name": "db", "image": "db:1", "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+    let pod = json!({"containers": [container], "nodeSelector": {"kubernetes.io/hostname": "node-2"}});
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
+        "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod},
+        "volumeClaimTemplates": [claim]}});
+    let [manifest, store, recovery] = ["db.json", "store", "recovery.json"].map(|name| folder.join(name));
+    std::fs::write(&manifest, set.to_string()).expect("a manifest");
+    cluster.kubectl(&["create", "-f", &manifest.to_string_lossy()]).expect("a StatefulSet");
+    std::fs::create_dir(&store).expect("a directory");
+    let enable = format!("backup enable {} --recovery-file {} --drill-days 0", store.display(), recovery.display());
+    cluster.administer(&enable).expect("a store");
+}
+
+/// The path of a file on the volume of `db-0`, once that pod runs.
+fn rows_file(cluster: &Cluster) -> PathBuf {
+    let phase = ["get", "pod/db-0", "-o", "jsonpath={.status.phase}"];
+    until("the pod db-0", || cluster.kubectl(&phase).is_ok_and(|phase| phase == "Running"));
+    let volume = cluster.kubectl(&["get", "pvc/data-db-0", "-o", "jsonpath={.spec.volumeName}"]).expect("a volume");
+    cluster.dir().join("node-2/agent/volumes").join(volume).join("data/rows")
+}
+
+/// Writes rows, backs them up, and overwrites them.
+fn back_up_rows(cluster: &Cluster, rows: &str) {
+    let file = rows_file(cluster);
+    std::fs::write(&file, rows).expect("a file");
+    cluster.administer("backup now pvc/data-db-0 -n default").expect("a backup");
+    std::fs::write(&file, "not backed up").expect("a file");
+}
+
+fn restore_rows(cluster: &Cluster) -> String {
+    cluster.administer("restore pvc/data-db-0 -n default --yes").expect("a restore");
+    std::fs::read_to_string(rows_file(cluster)).expect("the restored file")
+}
+
 fn assert_access_needs_a_finished_upgrade(cluster: &Cluster) {
     for line in
         ["revoke user/alice", "auth oidc --issuer https://127.0.0.1:1 --client-id c", "dashboard enable --host d"]
@@ -269,14 +357,20 @@ fn assert_access_needs_a_finished_upgrade(cluster: &Cluster) {
 fn assert_unknown_certificates_are_revoked(cluster: &Cluster, kubeconfigs: &[String; 2]) {
     let listed = cluster.administer("access").expect("a list");
     assert!(listed.contains("Users with roles but no known credential: alice."), "{listed}");
-    let (path, own) = (cluster.dir().join("old"), client::Kubeconfig::load(&cluster.kubeconfig()).expect("a file"));
     for (kubeconfig, user) in kubeconfigs.iter().zip(["alice", "admin"]) {
         cluster.administer(&format!("revoke user/{user} --force")).expect("a revocation");
-        let credential = client::Kubeconfig::parse(kubeconfig).expect("a kubeconfig").credential;
-        client::Kubeconfig { credential, ..own.clone() }.save(&path).expect("a file");
-        let refusal = format!("{:?}", kubectl(&path, "get --raw /api"));
-        assert!(refusal.contains(&format!("the certificate of {user} was revoked")), "{refusal}");
+        assert_is_revoked(cluster, kubeconfig, user);
     }
+}
+
+/// Asserts that the cluster refuses the certificate in the text of a user's kubeconfig.
+fn assert_is_revoked(cluster: &Cluster, kubeconfig: &str, user: &str) {
+    let own = client::Kubeconfig::load(&cluster.kubeconfig()).expect("a file");
+    let credential = client::Kubeconfig::parse(kubeconfig).expect("a kubeconfig").credential;
+    let path = cluster.dir().join("old");
+    client::Kubeconfig { credential, ..own }.save(&path).expect("a file");
+    let refusal = format!("{:?}", kubectl(&path, "get --raw /api"));
+    assert!(refusal.contains(&format!("the certificate of {user} was revoked")), "{refusal}");
 }
 
 /// Its log entry is above that release's limit for a message, so only a lone master could commit it.

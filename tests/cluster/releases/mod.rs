@@ -2,14 +2,15 @@
 //! beside today's.
 //!
 //! `tests/released` holds, for each, the folder of a stopped local cluster, a list of the objects in it, the flags of
-//! its commands, and a backup with its keys if it could make one. The programs are too large for that:
-//! `BARQUE_RELEASED` names a folder that has them as `COMMIT/barque.xz`. Only the tests in [`mixed`] need them.
+//! its commands, and a backup with its keys and a backup store if it could make them. The programs are too large for
+//! that: `BARQUE_RELEASED` names a folder that has them as `COMMIT/barque.xz`. Only the tests in [`mixed`] need them.
 
 mod commands;
 mod data;
 mod levels;
 mod mixed;
 mod rolling;
+mod store;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,6 +34,7 @@ struct Release {
 const RELEASE_0_1_0: Release = Release { version: "0.1.0", commit: "8ca99da", level: 1 };
 const RELEASE_0_2_0: Release = Release { version: "0.2.0", commit: "ea3a773", level: 1 };
 const RELEASE_0_3_0: Release = Release { version: "0.3.0", commit: "4e52f15", level: 2 };
+const RELEASE_0_4_0: Release = Release { version: "0.4.0", commit: "413af1b", level: 3 };
 
 impl Release {
     /// One of its files in `tests/released`.

@@ -31,6 +31,7 @@ class Release:
 
 RELEASE_0_2_0 = Release("ea3a773", level=1, feeds_watchdog=False, configures_needrestart=False)
 RELEASE_0_3_0 = Release("4e52f15", level=2, feeds_watchdog=True, configures_needrestart=True)
+RELEASE_0_4_0 = Release("413af1b", level=3, feeds_watchdog=True, configures_needrestart=True)
 NEEDRESTART = "/etc/needrestart/conf.d/barque.conf"
 ALLOW_ALL = {
     "apiVersion": "networking.k8s.io/v1",
@@ -83,6 +84,10 @@ def test_release_0_2_0_is_upgraded_one_machine_at_a_time_and_no_pod_restarts(lab
 
 def test_release_0_3_0_is_upgraded_one_machine_at_a_time_and_no_pod_restarts(lab: Lab) -> None:
     upgrade_from(RELEASE_0_3_0, lab)
+
+
+def test_release_0_4_0_is_upgraded_one_machine_at_a_time_and_no_pod_restarts(lab: Lab) -> None:
+    upgrade_from(RELEASE_0_4_0, lab)
 
 
 def upgrade_from(release: Release, lab: Lab) -> None:
