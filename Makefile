@@ -3,11 +3,11 @@
 # Everything is compiled in a copy of the checkout below this directory, so that all checkouts share one build safely.
 override BARQUE_BUILD := $(abspath $(or $(BARQUE_BUILD),$(HOME)/.cache/barque/build))
 export BARQUE_BUILD
-IN_TREE := tests/tools/in_build_tree.sh
+IN_TREE := config/build/in_build_tree.sh
 TARGET := $(BARQUE_BUILD)/target
-# RocksDB, built once for each version, whatever the profile or the directory: see tests/tools/rocksdb.sh.
+# RocksDB, built once for each version, whatever the profile or the directory: see config/build/rocksdb.sh.
 ifndef ROCKSDB_LIB_DIR
-export ROCKSDB_LIB_DIR := $(shell tests/tools/rocksdb.sh folder)
+export ROCKSDB_LIB_DIR := $(shell config/build/rocksdb.sh folder)
 endif
 export ROCKSDB_STATIC ?= 1
 # Where `make env` finds barque, and kubectl where the machine has none.
@@ -17,7 +17,8 @@ BARQUE := $(BARQUE_BIN)/barque
 CLIENTS := $(abspath $(or $(BARQUE_CLIENTS),$(HOME)/.cache/barque/clients))
 override BARQUE_CLIENTS := $(CLIENTS)
 export BARQUE_CLIENTS
-INSTALL := tests/tools/install.sh
+INSTALL := config/build/install.sh
+INSTALL_FOR_TESTS := tests/tools/install.sh
 DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
@@ -57,7 +58,7 @@ build: tools-build
 
 # The images that config/web.yaml names, made of Debian's packages and loaded into the local engine.
 images: tools-images
-	tests/tools/images.sh busybox nginx
+	config/build/images.sh busybox nginx
 
 # Regenerates docs/commands.md, docs/configuration.md and docs/compatibility.md from the code.
 reference: tools-build tools-nextest
@@ -139,7 +140,7 @@ RELEASE := cargo build --locked --release --package barque --package chaos --pac
 # Ends a script of `sh -c`: runs the arguments after the script in the checkout.
 IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
 chaos: tools-build
-	$(IN_TREE) sh -c '$(INSTALL) test && $(RELEASE) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TARGET)/release/chaos $(CHAOS)
+	$(IN_TREE) sh -c '$(INSTALL_FOR_TESTS) test && $(RELEASE) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TARGET)/release/chaos $(CHAOS)
 
 # Barque beside Kubernetes and etcd; writes docs/plots. BENCH=scale, rollout, network, volumes and more: see docs/benchmarks.md.
 bench: tools-build tools-bench
@@ -179,7 +180,7 @@ test-docker: tools-build tools-nextest tools-test-docker
 		done; $(if $(FILTER),,$(NEXTEST) --workspace -E "$(SLOW_UPLOAD)" || failed=1;) exit $${failed:-0}'
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
-BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' tests/package/build.sh $(TARGET)/release/barque
+BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' config/package/build.sh $(TARGET)/release/barque
 package: tools-build tools-package
 	$(BUILD_PACKAGES) $(TARGET)/package
 
@@ -207,8 +208,11 @@ test-stories: build tools-test-stories
 	tests/tools/isolated.sh python3 -B tests/stories/run.py --kubectl $(CLIENTS)/kubectl-1.37 --answers $(BARQUE_BUILD)/stories.txt \
 		$(BARQUE) $(STORIES)
 
-tools-%:
+$(addprefix tools-,build up images package): tools-%:
 	@$(INSTALL) $*
+
+tools-%:
+	@$(INSTALL_FOR_TESTS) $*
 
 # Writes the table of fields, src/model/objects/fields.tsv, from Kubernetes' type definitions and prints what changed: for a new API level,
 # with FROM=FOLDER, below which are the repositories api, apimachinery, apiextensions-apiserver and kube-aggregator of k8s.io.

@@ -1,4 +1,4 @@
-//! The container images of the tests. `tests/tools/images.sh` builds them from packages, without a registry.
+//! The container images of the tests. `config/build/images.sh` builds them from packages, without a registry.
 
 use std::process::Command;
 
@@ -61,5 +61,5 @@ pub fn ensure_syslog_ng_image() -> Result<(), Error> {
 }
 
 fn ensure(name: &str) -> Result<(), Error> {
-    run(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/images.sh")).arg(name)).map(drop)
+    run(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/build/images.sh")).arg(name)).map(drop)
 }

@@ -7,8 +7,8 @@ use tempfile::TempDir;
 
 /// A repository `first` with a program that prints the word in `src/word.rs`. All its files are dated 2001.
 const REPOSITORY: &str = r#"
-mkdir -p first/src first/tests/tools; cd first
-cp "$TOOLS/in_build_tree.sh" tests/tools/
+mkdir -p first/src first/config/build; cd first
+cp "$TOOLS"/../../config/build/in_build_tree.sh config/build/
 printf '[package]\nname = "sample"\nedition = "2024"\n[workspace]\n' >Cargo.toml
 echo 'mod word; fn main() { print!("{}", word::WORD); }' >src/main.rs
 say one
@@ -20,7 +20,7 @@ const FUNCTIONS: &str = r#"
 say() { echo "pub const WORD: &str = \"$1\";" >src/word.rs; age; }
 age() { find . -type f -exec touch -d 2001-01-01 {} +; }
 git() { command git -c user.name=a -c user.email=a@example.com "$@"; }
-run() { tests/tools/in_build_tree.sh cargo run --offline; }
+run() { config/build/in_build_tree.sh cargo run --offline; }
 "#;
 
 struct Machine(TempDir);
@@ -92,7 +92,7 @@ fn changed_file_is_compiled_after_the_clock_was_set_back() {
 fn build_tree_gets_the_commit_id_but_no_untracked_directories() {
     let machine = Machine::new();
     let script = "cd first; mkdir .barque mine; touch .barque/key mine/key
-        tests/tools/in_build_tree.sh printenv BARQUE_COMMIT; git rev-parse --short=12 HEAD";
+        config/build/in_build_tree.sh printenv BARQUE_COMMIT; git rev-parse --short=12 HEAD";
     let run = machine.shell(script);
     assert!(matches!(run.word.lines().collect::<Vec<_>>()[..], [passed, head] if passed == head), "{}", run.word);
     assert!(machine.has_in_tree("src/word.rs") && !machine.has_in_tree(".barque") && !machine.has_in_tree("mine"));

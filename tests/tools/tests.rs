@@ -10,9 +10,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-/// Runs `tests/tools/install.sh MODE` where these programs do what the given shell lines say; returns whether it succeeded, what it
+/// The scripts that install tools, relative to this crate.
+const FOR_USERS: &str = "../../config/build/install.sh";
+const FOR_TESTS: &str = "install.sh";
+
+/// Runs `SCRIPT MODE` where these programs do what the given shell lines say; returns whether it succeeded, what it
 /// said, and whether any of the programs left the file `$MARK`.
-fn tools(mode: &str, ci: bool, programs: &[(&str, &str)]) -> (bool, String, bool) {
+fn tools(script: &str, mode: &str, ci: bool, programs: &[(&str, &str)]) -> (bool, String, bool) {
     let folder = tempfile::tempdir().expect("a folder");
     let mark = folder.path().join("mark");
     for (name, line) in programs {
@@ -21,7 +25,7 @@ fn tools(mode: &str, ci: bool, programs: &[(&str, &str)]) -> (bool, String, bool
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("a program");
     }
     let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").expect("a PATH"));
-    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh"));
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
     command.arg(mode).env("PATH", path).env("MARK", &mark).env("HOME", folder.path()).env_remove("CI");
     if ci {
         command.env("CI", "true");
@@ -39,30 +43,32 @@ fn inaccessible_running_engine_is_not_started_again() {
         ("sudo", "touch $MARK"),
     ];
     for ci in [false, true] {
-        let (fine, said, started) = tools("engine", ci, &programs);
+        let (fine, said, started) = tools(FOR_USERS, "engine", ci, &programs);
         assert_eq!((fine, started), (!ci, false), "{said}");
         assert!(said.contains("usermod -aG docker") && said.lines().count() == 1, "{said}");
     }
-    let (fine, said, started) = tools("engine", true, &[("docker", "exit 0"), ("dockerd", "touch $MARK")]);
+    let (fine, said, started) = tools(FOR_USERS, "engine", true, &[("docker", "exit 0"), ("dockerd", "touch $MARK")]);
     assert_eq!((fine, said.as_str(), started), (true, "", false), "an engine that answers needs nothing");
 }
 
 #[test]
 fn missing_old_or_incomplete_rust_toolchain_is_reported_with_a_fix() {
-    let (fine, said, _) = tools("build", false, &[("cargo", "exit 127")]);
+    let (fine, said, _) = tools(FOR_USERS, "build", false, &[("cargo", "exit 127")]);
     assert!(!fine && said.contains("cargo is missing") && said.contains("rustup"), "{said}");
-    let (fine, said, _) = tools("build", false, &[("cargo", "echo 'cargo 1.85.1 (abc 2025-01-01)'")]);
+    let (fine, said, _) = tools(FOR_USERS, "build", false, &[("cargo", "echo 'cargo 1.85.1 (abc 2025-01-01)'")]);
     assert!(!fine && said.contains("cargo is 1.85.1") && said.contains("rustup update"), "{said}");
     // A minimal profile: cargo alone, and no network to add the rest from.
     let programs = [("cargo", "[ $1 != clippy ]"), ("rustup", "touch $MARK; exit 1")];
-    let (fine, said, asked) = tools("test", false, &programs);
+    let (fine, said, asked) = tools(FOR_TESTS, "test", false, &programs);
     assert!(!fine && asked && said.contains("rustup component add rustfmt clippy"), "{said}");
 }
 
 #[test]
 fn install_script_prints_usage_for_an_unknown_mode() {
-    let (fine, said, _) = tools("upp", false, &[]);
+    let (fine, said, _) = tools(FOR_USERS, "upp", false, &[]);
     assert!(!fine && said.contains("usage: install.sh build|up|"), "{said}");
+    let (fine, said, _) = tools(FOR_TESTS, "tset", false, &[]);
+    assert!(!fine && said.contains("usage: install.sh lint|"), "{said}");
 }
 
 #[test]

@@ -29,7 +29,7 @@ busybox chmod +x /tmp/cgi-bin/rows; exec busybox httpd -f -p 8080 -h /tmp"""
 
 def with_images(machines: list[Machine], images: tuple[str, ...] = (POSTGRES, TRAEFIK)) -> list[Machine]:
     """Machines reach no registry, so they get the images from the host's engine."""
-    host(root.CHECKOUT / "tests/tools/images.sh", "postgres", "traefik")
+    host(root.CHECKOUT / "config/build/images.sh", "postgres", "traefik")
     with tempfile.NamedTemporaryFile() as archive:
         host("docker", "save", "-o", archive.name, *images)
         on_each(

@@ -1,4 +1,4 @@
-//! The CRC-32C of the linked RocksDB, which `tests/tools/rocksdb_crc32c.cc` replaces, against an independent one.
+//! The CRC-32C of the linked RocksDB, which `config/build/rocksdb_crc32c.cc` replaces, against an independent one.
 
 use std::collections::BTreeSet;
 

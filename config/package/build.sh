@@ -87,7 +87,7 @@ Description: container orchestrator that speaks the Kubernetes API
  .
  Needs $NEEDS.
 CONTROL
-  for script in postinst prerm postrm; do install -m 755 "$HERE/tests/package/$script" "$root/DEBIAN/$script"; done
+  for script in postinst prerm postrm; do install -m 755 "$HERE/config/package/$script" "$root/DEBIAN/$script"; done
   (cd "$root" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
   dpkg-deb --root-owner-group "${DEB_COMPRESSION[@]}" --build "$root" "$OUT/barque_${VERSION}_$ARCH.deb" >/dev/null
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds container images from packages and loads them into the local Docker engine; no registry is needed.
-# Images that the engine already has are skipped. `tests/tools/install.sh images` downloads the packages (`test`: all of them).
+# Images that the engine already has are skipped. `make images` builds the first two, which the tutorial uses.
+# `tests/tools/install.sh test` downloads the packages of the others.
 #   images.sh busybox    barque-test/busybox:2: a static shell and a few small programs
 #   images.sh nginx      barque-test/nginx:1: serves /var/www/html on port 80
 #   images.sh postgres   barque-test/postgres:1: runs as user 999
@@ -28,7 +29,7 @@ add_busybox() { # DIRECTORY APPLET...
 
 unpack() { # NAME
   local packages=("$CLIENTS/$1"/*.deb) package directory
-  [ -f "${packages[0]}" ] || fail "failed to find packages in $CLIENTS/$1: run 'tests/tools/install.sh test' to download them"
+  [ -f "${packages[0]}" ] || fail "failed to find packages in $CLIENTS/$1: run 'make images', or 'tests/tools/install.sh test' for the tests' images"
   for package in "${packages[@]}"; do dpkg-deb --extract "$package" .; done
   # Debian expects /lib and the like to be links into /usr, but some packages still install there.
   for directory in bin sbin lib lib64; do
@@ -95,7 +96,7 @@ build_traefik() {
 }
 
 [ $# -gt 0 ] || fail "usage: images.sh busybox|nginx|postgres|syslog-ng|traefik..."
-docker version >/dev/null || fail "failed to reach the Docker engine: run 'tests/tools/install.sh engine'"
+docker version >/dev/null || fail "failed to reach the Docker engine: run 'config/build/install.sh engine'"
 # Tests call this side by side, and a second import would move the tag.
 exec 8<"$0"
 flock 8
