@@ -37,6 +37,7 @@ if [ -e "$CHECKOUT/.git" ] && commit=$(git -C "$CHECKOUT" rev-parse --short=12 H
   export BARQUE_COMMIT=$commit
 fi
 export CARGO_TARGET_DIR=$BUILD/target
+export RUSTC_WORKSPACE_WRAPPER=$TREE/config/build/rustc_wrapper.sh
 cd "$TREE"
 # Without the lock, which a daemon that the command starts would keep.
 "$@" 9>&-

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 /// A repository `first` with a program that prints the word in `src/word.rs`. All its files are dated 2001.
 const REPOSITORY: &str = r#"
 mkdir -p first/src first/config/build; cd first
-cp "$TOOLS"/../../config/build/in_build_tree.sh config/build/
+cp "$TOOLS"/../../config/build/in_build_tree.sh "$TOOLS"/../../config/build/rustc_wrapper.sh config/build/
 printf '[package]\nname = "sample"\nedition = "2024"\n[workspace]\n' >Cargo.toml
 echo 'mod word; fn main() { print!("{}", word::WORD); }' >src/main.rs
 say one
@@ -96,4 +96,22 @@ fn build_tree_gets_the_commit_id_but_no_untracked_directories() {
     let run = machine.shell(script);
     assert!(matches!(run.word.lines().collect::<Vec<_>>()[..], [passed, head] if passed == head), "{}", run.word);
     assert!(machine.has_in_tree("src/word.rs") && !machine.has_in_tree(".barque") && !machine.has_in_tree("mine"));
+}
+
+#[test]
+fn only_the_test_program_of_a_crate_is_compiled_without_optimization() {
+    // `compiler` records the flags that Cargo and the wrapper give it.
+    let script = r#"cd first
+        printf '[profile.dev]\nopt-level = 1\n' >>Cargo.toml
+        printf '#!/bin/sh\necho "$*" >>%s/calls\nexec rustc "$@"\n' "$PWD/.." >../compiler; chmod +x ../compiler
+        RUSTC=$PWD/../compiler config/build/in_build_tree.sh cargo build --offline --all-targets
+        grep 'crate-name sample' ../calls"#;
+    let run = Machine::new().shell(script);
+    let mut levels = Vec::new();
+    for call in run.word.lines() {
+        let last_level = call.rsplit(' ').find_map(|word| word.strip_prefix("opt-level="));
+        levels.push((call.contains(" --test "), last_level));
+    }
+    levels.sort();
+    assert_eq!(levels, [(false, Some("1")), (true, Some("0"))], "{}", run.log);
 }
