@@ -17,6 +17,7 @@ mod program;
 mod quorum;
 mod releases;
 mod repair;
+mod replicated_volumes;
 mod setup;
 mod side_by_side;
 mod startup;
