@@ -23,19 +23,15 @@ DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
 NEXTEST := tests/tools/isolated.sh cargo nextest run --locked --config-file tests/nextest.toml
-# The programs of earlier releases are not part of a checkout. Without them their tests are reported as skipped, not as passed.
-RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/))
-# These need the engine of `make test-docker`.
-RUNNABLE += and not test(/^containers::private_engine::/)
-# It waits for more than a minute, so it runs there too.
-SLOW_UPLOAD := test(/::ingress::upload_tests::/)
-RUNNABLE += and not $(SLOW_UPLOAD)
+# What `make check` and `make stress` can select: not the tests that need the engine of `make test-docker`, and those beside
+# the programs of earlier releases only if BARQUE_RELEASED names them.
+RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/)) and not test(/^containers::private_engine::/)
 ifdef BARQUE_RELEASED
 override BARQUE_RELEASED := $(abspath $(BARQUE_RELEASED))
 export BARQUE_RELEASED
 endif
 
-.PHONY: up down env build images reference test lint check stress fuzz simulate chaos bench differential
+.PHONY: up down env build images reference test test-full lint check stress fuzz simulate chaos bench differential
 .PHONY: package test-docker test-package test-machines test-drbd test-replicas test-stories fields
 # The targets that install tools would compete for the lock of apt.
 .NOTPARALLEL:
@@ -65,17 +61,27 @@ reference: tools-build tools-nextest
 	BARQUE_WRITE_DOCUMENTS=1 $(IN_TREE) sh -c '$(NEXTEST) --workspace reference:: behaviours::document:: && \
 		cp docs/commands.md docs/configuration.md docs/compatibility.md "$(CURDIR)/docs/"'
 
-LINTS := tidy scripts clippy rustdoc
+LINTS := tidy scripts clippy
+FULL_LINTS := $(LINTS) rustdoc
+# Runs phases, and ends with the time of each phase and each feature, and with the slowest and the failed tests.
+RUN_PHASES := $(IN_TREE) tests/tools/timings.py --reports $(BARQUE_BUILD)/reports
 
-# Everything that CI runs. It ends with the time of each phase, and the slowest and the failed tests.
+# What CI runs: the linters, and the tests that tests/tiers.toml puts into the default tier.
 test: tools-build tools-lint
-	@$(IN_TREE) tests/tools/timings.py --report $(BARQUE_BUILD)/junit.xml tools $(LINTS) build tests
+	@$(RUN_PHASES) --budget tools $(LINTS) build tests
+
+# All linters and the tests of both tiers. FEATURE=name runs only the tests of one feature of tests/tiers.toml.
+test-full: tools-build tools-lint tools-nextest
+	@tests/tools/tiers.py --feature '$(FEATURE)' --dry-run
+	@$(RUN_PHASES) full-tools $(if $(FEATURE),,$(FULL_LINTS)) full-build full-tests
 
 lint: tools-build tools-lint
-	@$(IN_TREE) tests/tools/timings.py $(LINTS)
+	@$(IN_TREE) tests/tools/timings.py $(FULL_LINTS)
 
-# The phases of `make test`, which runs them in the build tree.
+# The phases of `make test` and `make test-full`, which run them in the build tree.
 phase-tools: tools-test
+
+phase-full-tools: tools-test-full
 
 phase-tidy:
 	cargo fmt --all --check
@@ -85,7 +91,8 @@ MYPY := $(CLIENTS)/mypy/bin/mypy --strict --cache-dir $(BARQUE_BUILD)/mypy
 phase-scripts:
 	shellcheck --severity=warning $$(find . -name '*.sh') .ci/run
 	$(CLIENTS)/ruff/bin/ruff check . && $(CLIENTS)/ruff/bin/ruff format --check --line-length 120 .
-	$(MYPY)/tests $(addprefix tests/tools/,check.py stress.py timings.py) tests/cluster/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
+	$(MYPY)/tests $(addprefix tests/tools/,check.py stress.py tiers.py timings.py) config/build/*.py \
+		tests/cluster/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
 	$(MYPY)/control_plane tests/control_plane
 	$(MYPY)/machines tests/machines
 	$(MYPY)/stories tests/stories
@@ -97,13 +104,21 @@ phase-clippy:
 phase-rustdoc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --features shared-build
 
+# The benchmarks and the master with planted faults are built only for the full tier.
+DEFAULT_PACKAGES := --workspace --exclude bench --exclude flawed
+TIERS := tests/tools/tiers.py --reports $(BARQUE_BUILD)/reports
+
 phase-build:
+	cargo build --locked $(DEFAULT_PACKAGES) --all-targets
+
+phase-full-build:
 	cargo build --locked --workspace --all-targets
 
 phase-tests:
-	$(if $(BARQUE_RELEASED),,@echo 'Skipping the tests beside earlier releases: BARQUE_RELEASED is not set.')
-	@echo 'Skipping the tests that need an engine of their own, and the slow upload: make test-docker runs them.'
-	$(NEXTEST) --workspace -E '$(RUNNABLE)'; status=$$?; mv target/nextest/default/junit.xml $(BARQUE_BUILD)/; exit $$status
+	@$(TIERS) -- $(DEFAULT_PACKAGES)
+
+phase-full-tests:
+	@$(TIERS) --full --feature '$(FEATURE)' -- --workspace
 
 # Some tests: FILTER=name selects by a part of the name, CRATE=objects by crate or by test program (api, cluster, docker).
 check: tools-build tools-nextest
@@ -111,7 +126,7 @@ check: tools-build tools-nextest
 
 # The tests that were added or touched since BASE (default: where this branch left main), TIMES times on loaded cores.
 stress: tools-build
-	$(IN_TREE) sh -c 'make phase-tools phase-build && tests/tools/stress.py --checkout "$(CURDIR)" --among "$(RUNNABLE)" \
+	$(IN_TREE) sh -c 'make phase-full-tools phase-full-build && tests/tools/stress.py --checkout "$(CURDIR)" --among "$(RUNNABLE)" \
 		$(if $(BASE),--base "$(BASE)") -- $(NEXTEST) --workspace --no-tests=warn --stress-count $(or $(TIMES),20)'
 
 # Searches for input that breaks a decoder of untrusted bytes: seconds for each; FUZZ="600 protobuf spdy" takes ten minutes for two of them.
@@ -136,7 +151,7 @@ endif
 
 # What is measured is the program that people install.
 # It is used under the lock of its build, because another checkout could replace it.
-RELEASE := cargo build --locked --release --package barque --package chaos --package bench --bin barque
+RELEASE := cargo build --locked --release --package barque --package chaos --package flawed --package bench --bin barque
 # Ends a script of `sh -c`: runs the arguments after the script in the checkout.
 IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
 chaos: tools-build
@@ -147,7 +162,7 @@ bench: tools-build tools-bench
 	$(IN_TREE) sh -c '$(RELEASE) --bin bench && $(IN_CHECKOUT)' $(TARGET)/release/bench $(BENCH)
 
 # The same cases on a real Kubernetes and on Barque, as root: see docs/differential.md. SUITES=writes, SEEDS=1000-1499 and
-# SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test` uses.
+# SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test-full` uses.
 SEEDED_SUITES := scheduler writes controllers
 SUITES ?= $(if $(SCENARIOS),kubelet,$(SEEDED_SUITES) $(if $(SEEDS),,tokens kubelet))
 differential: $(addprefix differential-,$(SUITES))
@@ -176,8 +191,8 @@ differential-kubelet: tools-build tools-kubernetes tools-nextest
 ON_PRIVATE_DOCKER := (package(runtime) & test(/^contract::(on_docker|real)::/)) | test(/^containers::(pressure|private_engine)::/)
 test-docker: tools-build tools-nextest tools-test-docker
 	CI=true $(IN_TREE) sh -c 'make phase-build && cargo fetch --locked || exit; for store in $(or $(STORES),classic containerd); do \
-		tests/tools/private_docker.sh $$store $(NEXTEST) --offline --workspace --test-threads 1 -E "$(ON_PRIVATE_DOCKER)" $(FILTER) || failed=1; \
-		done; $(if $(FILTER),,$(NEXTEST) --workspace -E "$(SLOW_UPLOAD)" || failed=1;) exit $${failed:-0}'
+		tests/tools/private_docker.sh $$store $(NEXTEST) --offline $(DEFAULT_PACKAGES) --test-threads 1 -E "$(ON_PRIVATE_DOCKER)" $(FILTER) || \
+		failed=1; done; exit $${failed:-0}'
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
 BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' config/package/build.sh $(TARGET)/release/barque

@@ -31,7 +31,7 @@ fn generate_tests(target: &Path) {
         let is_valid = name.starts_with(|first: char| first.is_ascii_lowercase())
             && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
         assert!(is_valid, "rename {PLANS}/{name}.plan: use a-z, 0-9 and hyphens, and begin with a letter");
-        format!("#[test]\nfn {}() {{\n    super::assert_plan_passes({name:?});\n}}\n", name.replace('-', "_"))
+        format!("#[test]\nfn {}() {{\n    super::assert_plan_passes({name:?}, OPTIONS);\n}}\n", name.replace('-', "_"))
     };
     let mut tests: Vec<String> = names.map(test).collect();
     assert!(!tests.is_empty(), "{PLANS} has no plan");

@@ -95,6 +95,9 @@ enum Command {
         /// Schedules for each plan, beginning with its own
         #[arg(long, default_value_t = 20)]
         schedules: u64,
+        /// How many of these schedules to leave out at the beginning
+        #[arg(long, default_value_t = 0)]
+        skip: u64,
     },
     /// Run seeds of the probes between nodes
     Probes {
@@ -144,7 +147,7 @@ fn main() -> ExitCode {
         }
         Command::Replay { plan, trace } => load(&plan).and_then(|plan| replay(&plan, trace)),
         Command::Shrink { plan } => load(&plan).and_then(shrink),
-        Command::Plans { files, schedules } => run_plans(&files, schedules),
+        Command::Plans { files, schedules, skip } => run_plans(&files, skip..schedules),
         Command::Probes { from, seeds } => {
             Ok(probes::search(from.unwrap_or_else(|| base::random::below(1 << 30) as u64), seeds))
         }
@@ -216,11 +219,15 @@ fn shrink(plan: Plan) -> io::Result<bool> {
 }
 
 /// A plan passes if no schedule breaks an invariant or is excused.
-fn run_plans(files: &[PathBuf], schedules: u64) -> io::Result<bool> {
+/// Runs each plan once for each offset from its own schedule.
+fn run_plans(files: &[PathBuf], offsets: std::ops::Range<u64>) -> io::Result<bool> {
+    if offsets.is_empty() {
+        return Err(io::Error::other("no schedule is left to run: --schedules must be greater than --skip"));
+    }
     let mut passed = true;
     for file in files {
         let (plan, endings) = (read(file)?, Shared::new(Vec::new()));
-        child::on_all_cores(0..schedules, |offset| {
+        child::on_all_cores(offsets.clone(), |offset| {
             let mut plan = plan.clone();
             plan.settings.schedule += offset;
             let ending = child::run(&plan, Detail::Off)?.ending;

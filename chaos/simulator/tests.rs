@@ -1,4 +1,4 @@
-//! The simulator's part of `make test`: fixed seeds, the committed plans, and the simulator's own promises.
+//! The simulator's tests: fixed seeds, the committed plans, and the simulator's own promises.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -7,6 +7,8 @@ use std::process::{Command, Output};
 const SEEDS: &str = "240";
 /// The same for the control plane: about 25 seconds.
 const CONTROL_SEEDS: &str = "16";
+/// How many of a plan's 20 schedules `make test` runs.
+const FIRST_SCHEDULES: &str = "3";
 
 fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_simulator")).args(arguments).output().expect("the simulator starts")
@@ -73,14 +75,37 @@ fn same_seed_of_the_control_plane_prints_the_same_trace() {
     assert!(first == second);
 }
 
-/// Runs a committed plan under 20 schedules.
-fn assert_plan_passes(name: &str) {
-    assert_passes(&simulator(&["plans", &format!("{}/plans/{name}.plan", env!("CARGO_MANIFEST_DIR"))]));
+fn assert_plan_passes(name: &str, options: &[&str]) {
+    let file = format!("{}/plans/{name}.plan", env!("CARGO_MANIFEST_DIR"));
+    assert_passes(&simulator(&[&["plans", &file], options].concat()));
 }
 
-/// One test for each file in `plans`, from `build.rs`.
+/// One test for each file in `plans`, from `build.rs`. It runs the plan under its first schedules.
 mod plans {
+    pub const OPTIONS: &[&str] = &["--schedules", super::FIRST_SCHEDULES];
     include!(concat!(env!("OUT_DIR"), "/plans.rs"));
+}
+
+/// The same tests with the remaining schedules, for `make test-full`.
+mod remaining_schedules {
+    pub const OPTIONS: &[&str] = &["--skip", super::FIRST_SCHEDULES];
+    include!(concat!(env!("OUT_DIR"), "/plans.rs"));
+}
+
+#[test]
+fn first_and_remaining_schedules_together_are_all_twenty() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "masters 1\nduration 50\nat 10 expect voters of m1 is none").unwrap();
+    let failed_schedules = |options: &[&str]| -> Vec<u64> {
+        let output = simulator(&[&["plans", file.path().to_str().unwrap()], options].concat());
+        let printed = String::from_utf8(output.stdout).unwrap();
+        let numbers = printed.lines().filter_map(|line| line.trim().strip_prefix("schedule ")?.split_once(':'));
+        numbers.map(|(number, _)| number.parse().unwrap()).collect()
+    };
+    let mut schedules = failed_schedules(plans::OPTIONS);
+    schedules.extend(failed_schedules(remaining_schedules::OPTIONS));
+    schedules.sort();
+    assert_eq!(schedules, Vec::from_iter(0..20));
 }
 
 #[test]

@@ -92,12 +92,13 @@ fn no_test_passes_without_running() {
     assert!(found.is_empty(), "use testkit's require!: {found:#?}");
 }
 
-/// The Makefile skips that module where the programs of earlier releases are missing.
+/// `make` skips that module where the programs of earlier releases are missing.
 #[test]
 fn only_mixed_cluster_tests_need_earlier_releases() {
     let users = test_code().into_iter().filter(|(_, code)| code.contains("var_os(\"BARQUE_RELEASED\")"));
     assert_eq!(users.map(|(file, _)| file).collect::<Vec<_>>(), ["tests/cluster/releases/mixed.rs"]);
     assert!(read("Makefile").contains("not test(/^releases::mixed::/)"));
+    assert!(read("tests/tools/tiers.py").contains("cluster::releases::mixed::"));
 }
 
 #[test]

@@ -58,7 +58,7 @@ def main() -> int:
         sys.exit(f"check: found no test with {text!r} in its name in {crate or 'the workspace'}")
     if integration := [f"--test={one.name}" for one in chosen if one.package == "barque"]:
         # Integration tests start clients and the workspace's programs.
-        subprocess.run(["tests/tools/install.sh", "test"], check=True)
+        subprocess.run(["tests/tools/install.sh", "test-full"], check=True)
         subprocess.run(["cargo", "build", "--locked", "--workspace", "--bins", *integration], check=True)
     selection = [*SHARED]
     for one in chosen:

@@ -3,6 +3,7 @@
 #   install.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   install.sh nextest  the test runner
 #   install.sh test     what `make test` needs besides: a Docker engine, clients, images
+#   install.sh test-full  the same, a controller that is built with kube-rs, and the tools of test-docker
 #   install.sh bench    etcd, Nomad and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
 #   install.sh test-package  a Docker engine and what makes images of a new Debian
@@ -211,7 +212,12 @@ test_tools() {
   ( fetch_python ) || lacking "the Python client and kopf could not be fetched; tests with them will say so"
   ( fetch_packages prometheus download_prometheus ) || lacking "Prometheus could not be fetched; tests with it will say so"
   ( fetch_packages promtool download_promtool ) || lacking "promtool could not be fetched; tests with it will say so"
+}
+
+full_test_tools() {
+  test_tools
   ( build_controller ) || lacking "the controller with kube-rs could not be built; tests with it will say so"
+  private_docker_tools
 }
 
 private_docker_tools() {
@@ -222,7 +228,6 @@ private_docker_tools() {
   fetch_clients
   fetch_packages docker download_docker
   fetch_packages syslog-ng download_syslog_ng
-  fetch_traefik
 }
 
 # QEMU, Docker and kubectl are part of the machines' own root.
@@ -251,11 +256,12 @@ case "${1:-}" in
   lint) lint_tools ;;
   nextest) test_runner ;;
   test) test_tools ;;
+  test-full) full_test_tools ;;
   bench) bench_tools ;;
   kubernetes) kubernetes_tools ;;
   test-package) start_engine; need_package debootstrap ;;
   test-docker) private_docker_tools ;;
   test-machines) machine_tools ;;
   test-stories) story_tools ;;
-  *) say "usage: install.sh lint|nextest|test|bench|kubernetes|test-package|test-docker|test-machines|test-stories"; exit 2 ;;
+  *) say "usage: install.sh lint|nextest|test|test-full|bench|kubernetes|test-package|test-docker|test-machines|test-stories"; exit 2 ;;
 esac

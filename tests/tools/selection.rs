@@ -68,7 +68,7 @@ fn check_runs_only_the_test_binaries_that_define_the_filtered_name() {
 fn check_installs_tools_and_builds_binaries_before_an_integration_test() {
     let run = check("cluster", "drains", "");
     let expected = [
-        "install.sh test",
+        "install.sh test-full",
         "cargo build --locked --workspace --bins --test=cluster",
         "nextest run --package barque --package barque --test cluster drains",
     ];

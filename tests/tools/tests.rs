@@ -5,6 +5,7 @@
 mod build_tree;
 mod running;
 mod selection;
+mod tiers;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

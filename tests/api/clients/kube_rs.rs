@@ -9,7 +9,7 @@ use super::Harbour;
 
 #[test]
 fn a_kube_rs_controller_works_through_the_leaders_death() {
-    require!(let Some(controller) = harness::fetched_client("ship-controller"), "ship-controller, which `make test` fetches");
+    require!(let Some(controller) = harness::fetched_client("ship-controller"), "ship-controller, which `make test-full` builds");
     let harbour = Harbour::open();
     harbour.define_ships();
     let mut controllers = harbour
