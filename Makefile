@@ -149,17 +149,37 @@ else
 		$(if $(REPLAY),$(if $(SHRINK),shrink,replay --trace $(or $(TRACE),events)) '$(REPLAY)',search --scope $(or $(SCOPE),log) --minutes $(or $(MINUTES),5))
 endif
 
-# What is measured is the program that people install.
-# It is used under the lock of its build, because another checkout could replace it.
-RELEASE := cargo build --locked --release --package barque --package chaos --package flawed --package bench --bin barque
-# Ends a script of `sh -c`: runs the arguments after the script in the checkout.
-IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
-chaos: tools-build
-	$(IN_TREE) sh -c '$(INSTALL_FOR_TESTS) test && $(RELEASE) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TARGET)/release/chaos $(CHAOS)
+# `make chaos`, `test-machines` and `test-package` run the development build, which `make up` and `make test` share.
+# With RELEASE=1 they and `make bench` run the program that people install, which limits on time and memory are meant for.
+PROGRAMS := --locked --package barque --package chaos --package flawed --package bench --bin barque
+BUILD_RELEASE := cargo build --release $(PROGRAMS)
+ifeq ($(RELEASE),1)
+BUILD_TESTED := $(BUILD_RELEASE)
+TESTED := $(TARGET)/release
+BUILD_MEASURED := $(BUILD_RELEASE)
+MEASURED := $(TARGET)/release
+else
+BUILD_TESTED := cargo build $(PROGRAMS) --features barque/shared-build
+TESTED := $(TARGET)/debug
+BUILD_MEASURED := cargo build --profile profiling $(PROGRAMS)
+MEASURED := $(TARGET)/profiling
+# Published figures come from the release program only.
+bench: export BARQUE_BENCH_OUT := $(BARQUE_BUILD)/plots
+# The packages of the development build are stripped, and compressed quickly.
+test-package: export BARQUE_PACKAGE_FAST := 1
+test-machines: export BARQUE_PACKAGE_FAST := deb
+endif
 
-# Barque beside Kubernetes and etcd; writes docs/plots. BENCH=scale, rollout, network, volumes and more: see docs/benchmarks.md.
+# Ends a script of `sh -c`: runs the arguments after the script in the checkout.
+# So a program is used under the lock of its build, and no other checkout replaces it.
+IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
+chaos: tools-build tools-test
+	$(if $(filter 1,$(RELEASE)),,@echo 'chaos: this is the development build; limits on time and memory are meant for RELEASE=1.')
+	$(IN_TREE) sh -c '$(BUILD_TESTED) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TESTED)/chaos $(CHAOS)
+
+# Barque beside Kubernetes and etcd; RELEASE=1 writes docs/plots. BENCH=scale, rollout, network and more: see docs/benchmarks.md.
 bench: tools-build tools-bench
-	$(IN_TREE) sh -c '$(RELEASE) --bin bench && $(IN_CHECKOUT)' $(TARGET)/release/bench $(BENCH)
+	$(IN_TREE) sh -c '$(BUILD_MEASURED) --bin bench && $(IN_CHECKOUT)' $(MEASURED)/bench $(BENCH)
 
 # The same cases on a real Kubernetes and on Barque, as root: see docs/differential.md. SUITES=writes, SEEDS=1000-1499 and
 # SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test-full` uses.
@@ -195,12 +215,12 @@ test-docker: tools-build tools-nextest tools-test-docker
 		failed=1; done; exit $${failed:-0}'
 
 # What people install, for Debian and as a tarball; the optimized program takes a while.
-BUILD_PACKAGES := $(IN_TREE) sh -c '$(RELEASE) && $(IN_CHECKOUT)' config/package/build.sh $(TARGET)/release/barque
 package: tools-build tools-package
-	$(BUILD_PACKAGES) $(TARGET)/package
+	$(IN_TREE) sh -c '$(BUILD_RELEASE) && $(IN_CHECKOUT)' config/package/build.sh $(TARGET)/release/barque $(TARGET)/package
 
 # Tests get packages of their own, in $$packages: another make could replace the shared ones while they run.
-WITH_PACKAGES := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT && $(BUILD_PACKAGES) "$$packages" &&
+WITH_PACKAGES := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT && \
+	$(IN_TREE) sh -c '$(BUILD_TESTED) && $(IN_CHECKOUT)' config/package/build.sh $(TESTED)/barque "$$packages" &&
 
 # The packages on machines without a checkout: clean Debians in containers, with systemd.
 test-package: tools-build tools-package tools-test-package

@@ -60,7 +60,7 @@ pub struct Options {
     #[arg(long, value_name = "DIR")]
     kubernetes: Option<PathBuf>,
     /// Directory for results, tables and plots
-    #[arg(long, value_name = "DIR", default_value = "docs/plots")]
+    #[arg(long, value_name = "DIR", env = "BARQUE_BENCH_OUT", default_value = "docs/plots")]
     pub out: PathBuf,
     /// Add to the saved runs of the same measurements instead of replacing them
     #[arg(long)]
