@@ -90,7 +90,7 @@ def cluster(barque: pathlib.Path, kubectl: pathlib.Path, interrupted: threading.
         }
         shell = Shell(directory, variables, interrupted)
         try:
-            shell.run('"$TESTS/tools/images.sh" busybox')
+            shell.run('"$TESTS/../config/build/images.sh" busybox')
             shell.uninterruptible().run(
                 f"barque up --masters 1 --nodes 2 --runtime docker --detach --timers '{TIMERS}'"
             )
@@ -103,6 +103,6 @@ def cluster(barque: pathlib.Path, kubectl: pathlib.Path, interrupted: threading.
 
 @contextlib.contextmanager
 def ingress_controller(shell: Shell) -> Iterator[None]:
-    shell.run(f'"$TESTS/tools/images.sh" traefik; barque ingress enable --image {TRAEFIK_IMAGE}')
+    shell.run(f'"$TESTS/../config/build/images.sh" traefik; barque ingress enable --image {TRAEFIK_IMAGE}')
     yield
     shell.run("barque ingress disable")
