@@ -23,13 +23,13 @@ DIR ?= .barque
 MASTERS ?= 3
 NODES ?= 3
 NEXTEST := tests/tools/isolated.sh cargo nextest run --locked --config-file tests/nextest.toml
-# What `make check` and `make stress` can select: not the tests that need the engine of `make test-docker`, and those beside
-# the programs of earlier releases only if BARQUE_RELEASED names them.
-RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/)) and not test(/^containers::private_engine::/)
+# The programs of earlier releases are not part of a checkout. They are used if they are beside it, or where BARQUE_RELEASED says.
+override BARQUE_RELEASED := $(abspath $(or $(BARQUE_RELEASED),$(wildcard ../shared/released)))
 ifdef BARQUE_RELEASED
-override BARQUE_RELEASED := $(abspath $(BARQUE_RELEASED))
 export BARQUE_RELEASED
 endif
+# What `make check` and `make stress` can select: the tests that need neither an engine of their own nor a missing release.
+RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/)) and not test(/^containers::private_engine::/)
 
 .PHONY: up down env build images reference test test-full lint check stress fuzz simulate chaos bench differential
 .PHONY: package test-docker test-package test-machines test-drbd test-replicas test-stories fields
@@ -71,6 +71,8 @@ test: tools-build tools-lint
 	@$(RUN_PHASES) --budget tools $(LINTS) build tests
 
 # All linters and the tests of both tiers. FEATURE=name runs only the tests of one feature of tests/tiers.toml.
+# As in CI, a test fails if the machine lacks what it needs.
+test-full: export CI := true
 test-full: tools-build tools-lint tools-nextest
 	@tests/tools/tiers.py --feature '$(FEATURE)' --dry-run
 	@$(RUN_PHASES) full-tools $(if $(FEATURE),,$(FULL_LINTS)) full-build full-tests
@@ -81,7 +83,7 @@ lint: tools-build tools-lint
 # The phases of `make test` and `make test-full`, which run them in the build tree.
 phase-tools: tools-test
 
-phase-full-tools: tools-test-full
+phase-full-tools: tools-test-full tools-test-docker
 
 phase-tidy:
 	cargo fmt --all --check
@@ -126,7 +128,7 @@ check: tools-build tools-nextest
 
 # The tests that were added or touched since BASE (default: where this branch left main), TIMES times on loaded cores.
 stress: tools-build
-	$(IN_TREE) sh -c 'make phase-full-tools phase-full-build && tests/tools/stress.py --checkout "$(CURDIR)" --among "$(RUNNABLE)" \
+	$(IN_TREE) sh -c 'make tools-test-full phase-full-build && tests/tools/stress.py --checkout "$(CURDIR)" --among "$(RUNNABLE)" \
 		$(if $(BASE),--base "$(BASE)") -- $(NEXTEST) --workspace --no-tests=warn --stress-count $(or $(TIMES),20)'
 
 # Searches for input that breaks a decoder of untrusted bytes: seconds for each; FUZZ="600 protobuf spdy" takes ten minutes for two of them.
@@ -153,6 +155,9 @@ endif
 # With RELEASE=1 they and `make bench` run the program that people install, which limits on time and memory are meant for.
 PROGRAMS := --locked --package barque --package chaos --package flawed --package bench --bin barque
 BUILD_RELEASE := cargo build --release $(PROGRAMS)
+ifneq ($(and $(filter command,$(origin RELEASE)),$(filter-out 0 1,$(RELEASE))),)
+$(error RELEASE=$(RELEASE) is not understood: use RELEASE=1 for the release program, or omit it)
+endif
 ifeq ($(RELEASE),1)
 BUILD_TESTED := $(BUILD_RELEASE)
 TESTED := $(TARGET)/release
@@ -189,7 +194,7 @@ differential: $(addprefix differential-,$(SUITES))
 
 ANSWERS_DIR := $(if $(RECORD),$(CURDIR)/tests/control_plane/answers,$(BARQUE_BUILD)/answers)
 $(addprefix differential-,$(SEEDED_SUITES)): differential-%: tools-build tools-kubernetes tools-nextest
-	$(if $(and $(RECORD),$(SEEDS)),$(error RECORD=1 records the seeds that `make test` uses: omit SEEDS))
+	$(if $(and $(RECORD),$(SEEDS)),$(error RECORD=1 records the seeds that the tests use: omit SEEDS))
 	cd tests/control_plane && ANSWERS=$(ANSWERS_DIR) PATH="$(CLIENTS)/kubernetes/bin:$$PATH" \
 		./kubernetes.sh $(CLIENTS)/kubernetes/bin $* python3 -B -m $* kubernetes
 	CI=true ANSWERS=$(ANSWERS_DIR) $(IN_TREE) $(NEXTEST) --package barque --no-capture \

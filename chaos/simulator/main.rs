@@ -218,8 +218,7 @@ fn shrink(plan: Plan) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A plan passes if no schedule breaks an invariant or is excused.
-/// Runs each plan once for each offset from its own schedule.
+/// Runs each plan once for each offset from its own schedule. A plan passes if no schedule breaks an invariant or is excused.
 fn run_plans(files: &[PathBuf], offsets: std::ops::Range<u64>) -> io::Result<bool> {
     if offsets.is_empty() {
         return Err(io::Error::other("no schedule is left to run: --schedules must be greater than --skip"));

@@ -3,6 +3,7 @@
 #
 # The unit tests of a crate compile all its code a second time, and optimizing that copy takes longer than it saves when the
 # tests run. A profile cannot tell the two copies apart, but the flag `--test` does.
+# Cargo does not rebuild after a change to this file: delete the build directory.
 
 for argument; do
   if [ "$argument" = --test ]; then

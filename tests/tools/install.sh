@@ -3,7 +3,7 @@
 #   install.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   install.sh nextest  the test runner
 #   install.sh test     what `make test` needs besides: a Docker engine, clients, images
-#   install.sh test-full  the same, a controller that is built with kube-rs, and the tools of test-docker
+#   install.sh test-full  the same, and a controller that is built with kube-rs
 #   install.sh bench    etcd, Nomad and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
 #   install.sh test-package  a Docker engine and what makes images of a new Debian
@@ -100,6 +100,11 @@ apt_for_suite() { # SUITE ARGUMENT...
 
 lint_tools() {
   rust_components
+  command -v python3 >/dev/null || install python3
+  if ! python3 -c 'import tomllib' 2>/dev/null; then
+    say "the scripts that run the tests need Python 3.11 or newer: put such a python3 first on the PATH, then repeat"
+    exit 1
+  fi
   command -v shellcheck >/dev/null || install shellcheck
   python_tool ruff "$RUFF_VERSION"
   python_tool mypy "$MYPY_VERSION"
@@ -217,7 +222,6 @@ test_tools() {
 full_test_tools() {
   test_tools
   ( build_controller ) || lacking "the controller with kube-rs could not be built; tests with it will say so"
-  private_docker_tools
 }
 
 private_docker_tools() {

@@ -99,6 +99,9 @@ def mistakes(tests: list[Test], features: list[Feature], full: bool) -> list[str
                 continue
             if not any(test.path.startswith(prefix) for test in own):
                 found.append(f"{prefix} names no test of the feature {feature.name}: correct or remove it")
+        for test in own:
+            if test.path.startswith(tuple(feature.full if test.is_end_to_end else feature.default)):
+                found.append(f"{test.path} is in the wrong list: `default` is for end-to-end tests, `full` for others")
         by_default = [test for test in own if feature.runs_by_default(test)]
         if feature.product and not any(test.is_end_to_end for test in by_default):
             found.append(f"`make test` has no end-to-end test of the feature {feature.name}: add one to its `default`")
@@ -177,11 +180,13 @@ def main() -> int:
     selected = select(tests, features, arguments.full)
     if not arguments.full:
         print(f"Running {len(selected)} of {len(tests)} tests: `make test-full` runs all.", flush=True)
-    skipped = [test for test in selected if test.path.startswith(NEEDS_RELEASES)]
-    if skipped and not os.environ.get("BARQUE_RELEASED"):
-        print(f"Skipping {len(skipped)} beside earlier releases: BARQUE_RELEASED is not set.", flush=True)
-        selected = [test for test in selected if test not in skipped]
-    return 0 if run_on_their_engines(selected, arguments.packages, arguments.reports) else 1
+    runnable = selected
+    if not os.environ.get("BARQUE_RELEASED"):
+        runnable = [test for test in selected if not test.path.startswith(NEEDS_RELEASES)]
+    passed = run_on_their_engines(runnable, arguments.packages, arguments.reports)
+    if skipped := len(selected) - len(runnable):
+        print(f"\nSkipped {skipped} of the tests: they need earlier releases, and BARQUE_RELEASED is not set.")
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":

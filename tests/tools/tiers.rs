@@ -111,6 +111,7 @@ fn mistake_in_the_tiers_fails_the_run_before_any_test() {
         (r#"default = ["cluster::backs_up"]"#, "", "no end-to-end test of the feature backups"),
         ("cluster::elects", "cluster::votes", "cluster::votes names no test of the feature rest"),
         ("cluster::elects", "cluster::restores", "cluster::restores names no test of the feature rest"),
+        ("objects::decodes_slowly", "cluster::elects", "cluster::elects is in the wrong list"),
         ("full =", "slow =", "failed to read tests/tiers.toml"),
     ] {
         let run = workspace.run(&TIERS.replace(from, to), "", "");

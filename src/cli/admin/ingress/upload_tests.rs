@@ -1,5 +1,5 @@
 //! A slow upload through a real Traefik on loopback, with the options of the DaemonSet. It takes more than a minute, so only
-//! `make test-docker` runs it.
+//! `make test-full` runs it.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -3,8 +3,8 @@
 //! openraft is built without serde, so a new version of it cannot change a format. Each of its types has a [`Format`]
 //! here. A field of such a type needs `#[serde(with = "formats")]`, and a whole record [`encode`] and [`decode`].
 //!
-//! bincode writes no names: the order of fields and variants must stay. `tests/released/*.raft` has the bytes of each
-//! release.
+//! bincode writes no names: the order of fields and variants must stay. `tests/released/*.raft` has the bytes of
+//! releases 0.1.0 to 0.3.0. The tests in `tests/cluster/releases` read the records of 0.4.0, and exchange messages with it.
 
 mod messages;
 mod records;
