@@ -11,7 +11,7 @@ mkdir -p tests/tools objects
 cp "$TOOLS/isolated.sh" tests/tools/
 printf '#!/bin/sh\necho "$1" >>ran; shift; exec "$@"\n' >tests/tools/private_docker.sh
 chmod +x tests/tools/private_docker.sh
-echo 'profile.default.junit.path = "junit.xml"' >tests/nextest.toml
+echo 'profile.default = { fail-fast = false, junit.path = "junit.xml" }' >tests/nextest.toml
 cat >Cargo.toml <<'END'
 workspace.members = ["objects"]
 package = { name = "barque", edition = "2024" }

@@ -340,7 +340,7 @@ fn back_up_rows(cluster: &Cluster, rows: &str) {
 }
 
 fn restore_rows(cluster: &Cluster) -> String {
-    cluster.administer("restore pvc/data-db-0 -n default --yes").expect("a restore");
+    cluster.administer("restore pvc/data-db-0 -n default --again --yes").expect("a restore");
     std::fs::read_to_string(rows_file(cluster)).expect("the restored file")
 }
 
