@@ -96,7 +96,8 @@ impl VolumeAttachments {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
-        let (state, node) = (self.context.store.current(), &*key.name);
+        let state = self.context.store.current();
+        let node = &*key.name;
         let wanted = wanted(&state, node);
         let existing = existing(&state, &self.indexes, node, &wanted);
         if wanted.is_empty() && !existing.values().any(|one| one.node == node) {
