@@ -271,7 +271,8 @@ fn growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
 fn unlimited(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Step {
     let used = volume.metadata.annotations.as_ref().and_then(|annotations| annotations.get(placement::claims::USED));
     let Some(used) = used.and_then(|used| used.parse::<i64>().ok()) else { return Step::Nothing };
-    let (wanted, used) = (placement::claims::requested_bytes(claim), used >> 20 << 20);
+    let wanted = placement::claims::requested_bytes(claim);
+    let used = used >> 20 << 20;
     let more = if used > wanted { ", more than requested" } else { "" };
     let message = format!(
         "The volume is a plain directory, so its size limit is not enforced. It uses {}{more}",
