@@ -15,7 +15,8 @@
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
 /// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`],
 ///    [`REPLICATED_VOLUMES`] and [`ACCESS_RECORDS`].
-pub const LEVEL: u32 = 3;
+/// 4. Release 0.5.0: [`REPLICA_REPAIR`], [`BACKUP_RUNS`], [`CHECKED_RESTORES`] and [`SITE_SUCCESSION`].
+pub const LEVEL: u32 = 4;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
 pub const NETWORK_POLICIES: u32 = 2;
@@ -48,6 +49,20 @@ pub const REPLICATED_VOLUMES: u32 = 3;
 
 /// The level from which credentials are recorded and can be revoked. Older masters would ignore those records.
 pub const ACCESS_RECORDS: u32 = 3;
+
+/// The level from which the records of replicated volumes track damaged and incomplete copies. Older masters would drop
+/// those fields, and refuse the requests that set them.
+pub const REPLICA_REPAIR: u32 = 4;
+
+/// The level from which a backup run can be cancelled, and a pod's claims are backed up together. Older leaders know neither.
+pub const BACKUP_RUNS: u32 = 4;
+
+/// The level from which a restore is checked before it stops a pod, and can skip damaged files. Older leaders know neither.
+pub const CHECKED_RESTORES: u32 = 4;
+
+/// The level from which a cluster withdraws in favor of its successor, or only reads another cluster's store. Older leaders
+/// would announce its addresses again, and write to that store.
+pub const SITE_SUCCESSION: u32 = 4;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {
