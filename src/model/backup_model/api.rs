@@ -13,7 +13,7 @@ pub const STORE: &str = "/barque/v1/backup-store";
 /// For nodes, with the parameter `run`: GET returns the [`Assignment`], and POST takes a [`Report`].
 pub const RUNS: &str = "/barque/v1/backup-store/runs";
 /// The files of repositories. Nodes name their `run`. GET takes `prefix` and `after`, or `path`, `offset` and `length`;
-/// PUT creates the file at `path`; POST returns a presigned URL for `path` and `method`.
+/// PUT creates the file at `path`; POST returns a presigned URL for `path` and `method`, and the checksum `md5`.
 pub const FILES: &str = "/barque/v1/backup-store/files";
 /// The largest file that passes through a master. Packs have about 8 MiB.
 pub const FILE_BYTES_MAX: usize = 64 << 20;
@@ -58,7 +58,7 @@ pub enum Request {
     Configure(Box<Configuration>),
     /// Checks and replaces the store's credentials. Returns the [`Recovery`].
     Credentials(Credentials),
-    /// Checks that the master that gets the request reaches the store.
+    /// Checks that the master that gets the request reaches the store. Returns whether the store is on that master's disk.
     Check,
     /// Enables or disables backups.
     Enable(bool),

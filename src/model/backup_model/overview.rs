@@ -152,6 +152,8 @@ pub struct StoreFacts {
     pub enabled: bool,
     /// The cluster that has taken the store over.
     pub superseded_by: Option<String>,
+    /// Whether the store is a directory on the disk of the reporting master.
+    pub on_own_disk: bool,
     /// The time of the state's newest backup.
     pub state: Option<Timestamp>,
     /// The subjects whose last run of a task failed.

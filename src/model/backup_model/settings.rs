@@ -65,17 +65,32 @@ impl Location {
         };
         let url = endpoint.and_then(|endpoint| Url::parse(endpoint).ok()).filter(is_server);
         let url = url.ok_or_else(|| format!("--endpoint must be {example}"))?;
-        let named = match url.host_str().unwrap_or_default().split('.').collect::<Vec<_>>()[..] {
-            ["s3", region, _, _] if region.contains('-') => region,
-            _ => "us-east-1",
-        };
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         Ok(Self::S3 {
             endpoint: url.origin().ascii_serialization(),
-            region: region.unwrap_or(named).to_owned(),
+            region: region.or(region_in_name(&url)).unwrap_or("us-east-1").to_owned(),
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),
         })
+    }
+
+    /// Uses the region of a credentials file, unless the endpoint's name has one that ends with a number, as those of AWS
+    /// do: the default region of a profile need not be that of the bucket.
+    pub fn suggest_region(&mut self, suggested: String) {
+        let Self::S3 { endpoint, region, .. } = self else { return };
+        let url = Url::parse(endpoint).ok();
+        let named = url.as_ref().and_then(region_in_name);
+        if !named.is_some_and(|name| name.ends_with(|last: char| last.is_ascii_digit())) {
+            *region = suggested;
+        }
+    }
+}
+
+/// The region in a name such as `s3.eu-central-1.amazonaws.com`.
+fn region_in_name(endpoint: &Url) -> Option<&str> {
+    match endpoint.host_str()?.split('.').collect::<Vec<_>>()[..] {
+        ["s3", region, _, _] if region.contains('-') => Some(region),
+        _ => None,
     }
 }
 

@@ -148,23 +148,62 @@ fn time_includes_all_of_its_last_field() {
 
 #[test]
 fn credentials_are_read_as_common_tools_write_them() {
-    let expected = Credentials { access_key_id: "id".into(), secret_access_key: Secret("s/+=".into()) };
+    let expected = Credentials { access_key_id: "id".into(), secret_access_key: Secret("s/+=".into()), session_token: None };
     for text in [
         "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s/+=",
         "#AWS_ACCESS_KEY_ID=old\r\nexport AWS_ACCESS_KEY_ID='id'\r\n\r\nexport AWS_SECRET_ACCESS_KEY=\"s/+=\" # new\r\n",
         "[a]\naws_access_key_id = x\n[default]\naws_access_key_id = id\naws_secret_access_key = s/+=\n[b]\nsecret_key = x",
         "[remote]\ntype = s3\naccess_key_id = id\nsecret_access_key = s/+=",
         r#"{"AccessKey": {"AccessKeyId": "id", "SecretAccessKey": "s/+="}}"#,
-        r#"{"accessKey": "id", "secretKey": "s/+="}"#,
+        r#"{"url": "http://h", "accessKey": "id", "secretKey": "s/+=", "api": "s3v4", "path": "auto"}"#,
+        "\u{feff}Access key ID,Secret access key\r\nid,s/+=\r\n",
+        "User name,Password,Access key ID,Secret access key,Console login link\nann,\"a,\"\"b\",id,s/+=,https://h",
+        "\"Access key ID\";\"Secret access key\"\r\n\"id\";\"s/+=\"\r\n\r\n",
+        "$Env:AWS_ACCESS_KEY_ID=\"id\"\r\n$Env:AWS_SECRET_ACCESS_KEY=\"s/+=\"",
+        "SET AWS_ACCESS_KEY_ID=id\r\nSET AWS_SECRET_ACCESS_KEY=s/+=",
+        "Access Key: id\nSecret Key: s/+=\nExpiration: no-expiry",
+        "keyID: id\nkeyName: backups\napplicationKey: s/+=",
     ] {
         assert_eq!(Credentials::parse(text).as_ref(), Ok(&expected), "{text}");
     }
-    for (text, words) in
-        [("", "must have"), ("access_key=a\naccess_key=b", "several"), ("AWS_SESSION_TOKEN=t", "expires")]
-    {
-        assert!(Credentials::parse(text).unwrap_err().contains(words));
+    for (text, words) in [
+        ("", "must have"),
+        ("access_key=a\naccess_key=b", "several"),
+        ("Access key ID,Secret access key\na,b\nc,d", "several"),
+        ("Access key ID,Secret access key", "must have"),
+        ("AWS_SESSION_TOKEN=t", "must have"),
+    ] {
+        assert!(Credentials::parse(text).unwrap_err().contains(words), "{text}");
     }
     assert!(!format!("{expected:?}").contains("s/+="));
+}
+
+#[test]
+fn session_token_is_kept_with_its_key() {
+    for text in [
+        "aws_access_key_id=id\naws_secret_access_key=s\naws_session_token=t==",
+        r#"{"Credentials": {"AccessKeyId": "id", "SecretAccessKey": "s", "SessionToken": "t=="}}"#,
+    ] {
+        assert_eq!(Credentials::parse(text).unwrap().session_token, Some(Secret("t==".into())), "{text}");
+    }
+}
+
+#[test]
+fn region_of_the_credentials_file_is_used_unless_the_endpoint_has_one() {
+    for (endpoint, file, expected) in [
+        ("http://h:3900", "[remote]\ntype = s3\nregion = garage", Some("garage")),
+        ("https://s3.my-company.example.com", "export AWS_DEFAULT_REGION=garage", Some("garage")),
+        ("http://h", "[a]\nregion = a\n[default]\nregion = b", Some("b")),
+        ("http://h", "[a]\nregion = a\n[b]\nregion = b", None),
+        ("http://h", "region =", None),
+        ("https://s3.eu-central-1.amazonaws.com", "region = us-east-1", Some("eu-central-1")),
+    ] {
+        let mut location = Location::parse("s3://b", Some(endpoint), None).unwrap();
+        if let Some(region) = crate::credentials::region(file) {
+            location.suggest_region(region);
+        }
+        assert!(matches!(location, Location::S3 { region, .. } if region == expected.unwrap_or("us-east-1")), "{file}");
+    }
 }
 
 #[test]

@@ -210,8 +210,8 @@ impl Cluster for Serving {
         shown["controllers"] =
             json!(self.observed.backlog().map(|backlog| json!({"revision": backlog.revision.0, "busy": backlog.busy})));
         shown["backups"] = self.backups.status();
-        if let Some(overview) = registry::backups::overview(&state) {
-            shown["backup_store"] = json!(overview.facts(base::clock::now()));
+        if let Some(facts) = self.backup_store.service.facts(&state) {
+            shown["backup_store"] = json!(facts);
         }
         shown["volumes"] = json!(explain::volumes::facts(&state));
         shown["serving_authority"] = json!(self.authority.serving().and_then(|serving| serving.hash()).ok());

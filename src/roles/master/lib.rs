@@ -288,6 +288,7 @@ async fn serve(
         seal: Arc::clone(&seal),
         cluster: record.cluster.clone(),
         scratch: options.dir.join(site::SCRATCH),
+        is_on_own_disk: false.into(),
     });
     let monitor = health::Monitor::new(
         &options.dir,

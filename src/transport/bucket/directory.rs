@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::files::DEADLINE;
-use crate::{Bucket, Error, Files, OWNERS, Page, Pending};
+use crate::{Bucket, Checksum, Error, Files, OWNERS, Page, Pending};
 
 /// The start of the name of a file that is being written.
 const DRAFT: &str = ".barque-tmp-";
@@ -72,6 +72,7 @@ impl Files for Directory {
     fn create<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, bool> {
         self.run("write", path, move |root, path| {
             let draft = path.with_file_name(format!("{DRAFT}{}", base::random::suffix(12)));
+            remove_abandoned_drafts(path.parent().unwrap_or(root));
             let created = create(root, &draft, path, &content);
             // It is absent after a rename, and after some failures.
             let _ = fs::remove_file(&draft);
@@ -87,7 +88,6 @@ impl Files for Directory {
                     let path = entry?.path();
                     match (unless_missing(fs::symlink_metadata(&path))?, path.strip_prefix(root)) {
                         (Some(found), _) if found.is_dir() => directories.push(path),
-                        (Some(found), _) if is_abandoned(&path, &found) => drop(fs::remove_file(&path)),
                         (Some(found), Ok(name)) => page.files.push((name.display().to_string(), found.len())),
                         _ => {}
                     }
@@ -108,7 +108,11 @@ impl Files for Directory {
 }
 
 impl Bucket for Directory {
-    fn presign(&self, _: &str, _: bool) -> Option<String> {
+    fn presign_read(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn presign_create(&self, _: &str, _: Option<&Checksum>) -> Option<String> {
         None
     }
 
@@ -118,6 +122,11 @@ impl Bucket for Directory {
             self.create(&path, Bytes::from_static(b"probe")).await?;
             self.delete(&path).await.map(|()| false)
         })
+    }
+
+    fn shares_disk_with<'a>(&'a self, path: &'a Path) -> Pending<'a, bool> {
+        let other = path.to_owned();
+        self.run("inspect", "", move |root, _| Ok(fs::metadata(root)?.dev() == fs::metadata(other)?.dev()))
     }
 }
 
@@ -144,15 +153,47 @@ fn create(root: &Path, draft: &Path, path: &Path, content: &[u8]) -> io::Result<
     Ok(true)
 }
 
-/// Whether a process that was killed more than a day ago has left this file.
-fn is_abandoned(path: &Path, found: &fs::Metadata) -> bool {
-    let is_draft = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(DRAFT.as_bytes()));
-    is_draft && base::clock::now().as_second() - found.mtime() > 86_400
+/// Removes the files that a process has left when it was killed more than a day ago. Only a writer does that: a cluster
+/// that reads the store of another must not change it.
+fn remove_abandoned_drafts(directory: &Path) {
+    let is_old = |found: fs::Metadata| base::clock::now().as_second() - found.mtime() > 86_400;
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().as_encoded_bytes().starts_with(DRAFT.as_bytes()) && entry.metadata().is_ok_and(is_old) {
+            // The next write tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn abandoned_draft_is_removed_by_a_write_and_not_by_a_listing() {
+        let root = tempfile::tempdir().unwrap();
+        let store = Directory(root.path().to_owned());
+        store.create("owners/1", Bytes::new()).await.unwrap();
+        let draft = root.path().join(format!("owners/{DRAFT}old"));
+        File::create(&draft).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        store.list(OWNERS).await.unwrap();
+        assert!(draft.exists());
+        store.create("owners/2", Bytes::new()).await.unwrap();
+        assert!(!draft.exists());
+    }
+
+    #[tokio::test]
+    async fn store_knows_whether_it_is_on_the_disk_of_another_path() {
+        let root = tempfile::tempdir().unwrap();
+        let store = Directory(root.path().to_owned());
+        assert_eq!(store.shares_disk_with(root.path()).await, Ok(true));
+        assert_eq!(store.shares_disk_with(Path::new("/proc")).await, Ok(false));
     }
 }

@@ -1,13 +1,15 @@
 //! The interface of a store.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::{Checksum, Error};
 
 /// The directory with the owner files. A directory store without it is not mounted.
 pub const OWNERS: &str = "owners/";
@@ -40,14 +42,31 @@ pub trait Files: Send + Sync {
     /// Deletes a file, if it exists.
     fn delete<'a>(&'a self, path: &'a str) -> Pending<'a, ()>;
 
-    /// All pages of a listing.
+    /// Whether a file exists. The answer does not depend on a listing, which may be incomplete.
+    fn exists<'a>(&'a self, path: &'a str) -> Pending<'a, bool> {
+        Box::pin(async move {
+            match self.read(path, Some(0..1)).await {
+                Ok(_) => Ok(true),
+                Err(Error::NotFound(_)) => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    /// All pages of a listing. A server may omit files without saying so: confirm an absence with [`Self::exists`].
     fn list<'a>(&'a self, prefix: &'a str) -> Pending<'a, Vec<(String, u64)>> {
         Box::pin(async move {
             let mut all = self.page(prefix, None).await?;
+            let mut tokens = BTreeSet::new();
             while let Some(after) = all.next {
+                if !tokens.insert(after.clone()) {
+                    return Err(Error::Unavailable(format!(
+                        "the store's listing of {prefix} repeats a page, and is incomplete: check the server"
+                    )));
+                }
                 let page = self.page(prefix, Some(&after)).await?;
                 all.files.extend(page.files);
-                all.next = page.next.filter(|next| *next != after);
+                all.next = page.next;
             }
             Ok(all.files)
         })
@@ -56,14 +75,51 @@ pub trait Files: Send + Sync {
 
 /// A store that is accessed with its own credentials.
 pub trait Bucket: Files {
-    /// A URL that reads this file, or creates it; `None` for a directory.
-    fn presign(&self, path: &str, creates: bool) -> Option<String>;
+    /// A URL that reads this file; `None` for a directory.
+    fn presign_read(&self, path: &str) -> Option<String>;
 
-    /// Checks that files can be created, read and deleted. Returns whether presigned URLs cannot overwrite one.
+    /// A URL that creates this file; `None` for a directory. Agents before release 0.5.0 send no checksum.
+    fn presign_create(&self, path: &str, checksum: Option<&Checksum>) -> Option<String>;
+
+    /// Checks that files can be created, listed, read and deleted. Returns whether presigned URLs cannot overwrite one.
     fn probe(&self) -> Pending<'_, bool>;
+
+    /// Whether the store is a directory on the same file system as this path.
+    fn shares_disk_with<'a>(&'a self, path: &'a Path) -> Pending<'a, bool>;
 }
 
 /// A path for [`Bucket::probe`].
 pub(crate) fn probe_path() -> String {
     format!("{OWNERS}probe-{}", base::random::suffix(12))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A server that answers every request for a listing with its first page.
+    struct Repeating;
+
+    impl Files for Repeating {
+        fn read<'a>(&'a self, path: &'a str, _: Option<Range<u64>>) -> Pending<'a, Bytes> {
+            Box::pin(async { Err(Error::NotFound(path.to_owned())) })
+        }
+
+        fn create<'a>(&'a self, _: &'a str, _: Bytes) -> Pending<'a, bool> {
+            Box::pin(async { Ok(true) })
+        }
+
+        fn page<'a>(&'a self, _: &'a str, _: Option<&'a str>) -> Pending<'a, Page> {
+            Box::pin(async { Ok(Page { files: vec![("a".into(), 1)], next: Some("b".into()) }) })
+        }
+
+        fn delete<'a>(&'a self, _: &'a str) -> Pending<'a, ()> {
+            Box::pin(async { Ok(()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn listing_that_repeats_a_page_fails() {
+        assert!(Repeating.list(OWNERS).await.unwrap_err().to_string().contains("is incomplete"));
+    }
 }

@@ -15,8 +15,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
-use crate::Error;
+use crate::checksum::CONTENT_MD5;
 use crate::files::DEADLINE;
+use crate::{Checksum, Error};
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 /// The largest response.
@@ -40,7 +41,7 @@ impl HttpClient {
     /// Reads the file `path` at its URL.
     pub async fn read(&self, url: &Url, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
         let header = range.as_ref().map(|it| (RANGE, format!("bytes={}-{}", it.start, it.end.saturating_sub(1))));
-        let response = self.send(Method::GET, url, header, Bytes::new()).await?;
+        let response = self.send(Method::GET, url, header.into_iter().collect(), Bytes::new()).await?;
         match (response.status(), range) {
             (StatusCode::RANGE_NOT_SATISFIABLE, _) => Ok(Bytes::new()),
             (StatusCode::NOT_FOUND, _) if element(&response, "Code") == "NoSuchKey" => {
@@ -55,9 +56,23 @@ impl HttpClient {
         }
     }
 
-    /// Sends a file on the condition that it does not exist.
-    pub async fn put_new(&self, url: &Url, content: Bytes) -> Result<Response<Bytes>, Error> {
-        self.send(Method::PUT, url, Some((IF_NONE_MATCH, "*".to_owned())), content).await
+    /// Sends a file. With `only_new`, the server is to refuse it if it exists.
+    pub async fn put(
+        &self,
+        url: &Url,
+        content: Bytes,
+        checksum: &Checksum,
+        only_new: bool,
+    ) -> Result<Response<Bytes>, Error> {
+        let mut headers = Vec::new();
+        // Masters before release 0.5.0 do not sign the checksum, and servers may refuse a header that is not signed.
+        if url.query_pairs().any(|(name, value)| name == "X-Amz-SignedHeaders" && value.contains(CONTENT_MD5)) {
+            headers.push((HeaderName::from_static(CONTENT_MD5), checksum.as_str().to_owned()));
+        }
+        if only_new {
+            headers.push((IF_NONE_MATCH, "*".to_owned()));
+        }
+        self.send(Method::PUT, url, headers, content).await
     }
 
     /// Sends a request, and returns the response whatever its status.
@@ -65,14 +80,14 @@ impl HttpClient {
         &self,
         method: Method,
         url: &Url,
-        header: Option<(HeaderName, String)>,
+        headers: Vec<(HeaderName, String)>,
         body: Bytes,
     ) -> Result<Response<Bytes>, Error> {
         let exchanging = async {
             let mut request = Request::builder().uri(&url[Position::BeforePath..]);
             let host = (HOST, url[Position::BeforeHost..Position::BeforePath].to_owned());
             let length = (method == Method::PUT).then(|| (CONTENT_LENGTH, body.len().to_string()));
-            for (name, value) in [Some(host), length, header].into_iter().flatten() {
+            for (name, value) in [host].into_iter().chain(length).chain(headers) {
                 request = request.header(name, value);
             }
             let request = request.method(method).body(Full::new(body))?;
@@ -136,15 +151,27 @@ pub(crate) fn accept(response: Response<Bytes>, action: &str, path: &str) -> Res
     let said = format!("{} {code} {message}", status.as_u16());
     let explained = |remedy: &str| format!("the store refused to {action} {path} ({}): {remedy}", said.trim());
     let mentions = |words: &[&str]| words.iter().any(|word| said.to_lowercase().contains(word));
+    let is_over_limit = mentions(&["quota", "cap exceeded"]);
     Err(Error::Refused(match status.as_u16() {
         400..=403 if skew > SKEW_MAX => {
             explained(&format!("the clocks of master and server differ by {} minutes; synchronize them", skew / 60))
         }
-        code if code == 507 || mentions(&["quota", "storagefull", "cap exceeded"]) => {
+        _ if is_over_limit && (action != "write" || mentions(&["download", "bandwidth", "transaction"])) => {
+            explained("the account has reached its limit for downloads or requests; raise that at the provider")
+        }
+        code if code == 507 || is_over_limit || mentions(&["storagefull"]) => {
             explained("it is full; enlarge it; a prune needs free space too")
         }
         408 | 409 | 429 | 500.. => return Err(Error::Unavailable(explained("check the server and its free space"))),
-        _ if code == "RequestTimeout" => return Err(Error::Unavailable(explained("check the network"))),
+        _ if code == "RequestTimeout" || code == "BadDigest" => {
+            return Err(Error::Unavailable(explained("check the network")));
+        }
+        _ if mentions(&["expiredtoken", "invalidtoken"]) => {
+            explained("the session token has expired or is invalid; `barque backup credentials` replaces it")
+        }
+        _ if code == "InvalidObjectState" => {
+            explained("the file was archived; restore it at the provider, and remove the bucket's lifecycle rule")
+        }
         _ if code == "NoSuchBucket" => explained("create the bucket, or correct its name"),
         _ if status.is_redirection() || mentions(&["region"]) => explained("check --endpoint and --region"),
         401 | 403 => {
@@ -178,12 +205,29 @@ mod tests {
             (404, "", "", "URL of an S3 server", false),
             (503, "SlowDown", long_ago, "check the server", true),
             (400, "RequestTimeout", "", "check the network", true),
+            (400, "BadDigest", "", "check the network", true),
+            (400, "ExpiredToken", "", "session token has expired", false),
+            (403, "InvalidObjectState", "", "lifecycle rule", false),
         ] {
             let body = Bytes::from(format!("<Error><Code>{code}</Code></Error>"));
             let response = Response::builder().status(status).header(DATE, date).body(body).unwrap();
             let error = accept(response, "write", "a").unwrap_err();
             assert!(error.to_string().contains(remedy), "{error}");
             assert_eq!(matches!(error, Error::Unavailable(_)), is_transient, "{error}");
+        }
+    }
+
+    #[test]
+    fn limit_for_downloads_is_not_taken_for_a_full_store() {
+        for (action, message, remedy) in [
+            ("read", "download bandwidth or transaction (Class B) cap exceeded", "limit for downloads"),
+            ("list", "cap exceeded", "limit for downloads"),
+            ("write", "Transaction cap exceeded", "limit for downloads or requests"),
+            ("write", "storage cap exceeded", "it is full"),
+        ] {
+            let body = Bytes::from(format!("<Error><Code>AccessDenied</Code><Message>{message}</Message></Error>"));
+            let error = accept(Response::builder().status(403).body(body).unwrap(), action, "a").unwrap_err();
+            assert!(error.to_string().contains(remedy), "{error}");
         }
     }
 

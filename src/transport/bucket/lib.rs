@@ -3,6 +3,7 @@
 //!
 //! Files are created and deleted, never changed. Paths are relative to the store and separated by slashes.
 
+mod checksum;
 mod directory;
 mod error;
 mod files;
@@ -16,6 +17,7 @@ use backup_model::{Destination, Location};
 use client::{Client, Endpoints};
 use identity::{CaBundle, Credential, ReloadableCert};
 
+pub use checksum::Checksum;
 pub use error::Error;
 pub use files::{Bucket, Files, OWNERS, Page, Pending};
 pub use relay::Relay;

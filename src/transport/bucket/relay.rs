@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use url::Url;
 
 use crate::http_client::{HttpClient, accept};
-use crate::{Error, Files, Page, Pending};
+use crate::{Checksum, Error, Files, Page, Pending};
 
 /// The longest that an API server lets a request take.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -58,12 +58,17 @@ impl Relay {
         decoded.map_err(|_| Error::Refused("failed to decode a master's response".into()))
     }
 
-    async fn presigned(&self, path: &str, method: Method) -> Result<Option<(&HttpClient, Url)>, Error> {
+    /// The client for the store itself, if this file need not pass through a master.
+    fn direct_client(&self, path: &str) -> Option<&HttpClient> {
         let is_pack = path.rsplit('/').nth(2) == Some("data") && !path.ends_with("/config");
         let works = self.direct_failures.load(Ordering::Relaxed) < DIRECT_FAILURES_MAX;
-        let Some(direct) = self.direct.as_ref().filter(|_| is_pack && works) else { return Ok(None) };
-        let url: Option<String> = self.json(Method::POST, format!("path={path}&method={method}"), Bytes::new()).await?;
-        Ok(url.and_then(|url| Some((direct, url.parse().ok()?))))
+        if is_pack && works { self.direct.as_ref() } else { None }
+    }
+
+    /// Asks a master for a presigned URL; `None` if the store has none.
+    async fn presigned(&self, query: String) -> Result<Option<Url>, Error> {
+        let url: Option<String> = self.json(Method::POST, query, Bytes::new()).await?;
+        Ok(url.and_then(|url| url.parse().ok()))
     }
 
     /// The result of a direct request, or else that of a master. If both fail, the cause is the store and not a firewall.
@@ -85,10 +90,12 @@ impl Relay {
 impl Files for Relay {
     fn read<'a>(&'a self, path: &'a str, range: Option<Range<u64>>) -> Pending<'a, Bytes> {
         Box::pin(async move {
-            let direct = match self.presigned(path, Method::GET).await? {
-                Some((client, url)) => Some(client.read(&url, path, range.clone()).await),
-                None => None,
-            };
+            let mut direct = None;
+            if let Some(client) = self.direct_client(path)
+                && let Some(url) = self.presigned(format!("path={path}&method=GET")).await?
+            {
+                direct = Some(client.read(&url, path, range.clone()).await);
+            }
             let range = range.map(|range| format!("&offset={}&length={}", range.start, range.end - range.start));
             let relayed = self.call(Method::GET, format!("path={path}{}", range.unwrap_or_default()), Bytes::new());
             self.or_relayed(direct, Box::pin(relayed)).await
@@ -97,10 +104,14 @@ impl Files for Relay {
 
     fn create<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, bool> {
         Box::pin(async move {
-            let direct = match self.presigned(path, Method::PUT).await? {
-                Some((client, url)) => Some(client.put_new(&url, content.clone()).await),
-                None => None,
-            };
+            let mut direct = None;
+            if let Some(client) = self.direct_client(path) {
+                let checksum = Checksum::of(content.clone()).await?;
+                let query = format!("path={path}&method=PUT&md5={}", encode(checksum.as_str()));
+                if let Some(url) = self.presigned(query).await? {
+                    direct = Some(client.put(&url, content.clone(), &checksum, true).await);
+                }
+            }
             let direct = direct.map(|response| accept(response?, "write", path).map(|_| true));
             let relayed = async {
                 let _turn = self.upload.lock().await;

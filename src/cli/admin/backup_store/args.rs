@@ -44,10 +44,10 @@ pub struct EnableArgs {
     /// URL of the S3 server
     #[arg(long, value_name = "URL")]
     pub endpoint: Option<String>,
-    /// Region of the bucket [default: from the endpoint's name, else us-east-1]
+    /// Region of the bucket [default: from the endpoint's name or the credentials file, else us-east-1]
     #[arg(long)]
     pub region: Option<String>,
-    /// File with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// File with the access key: a provider's CSV or JSON file, or the lines AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     #[arg(long, value_name = "FILE")]
     pub credentials: Option<PathBuf>,
     /// CA certificates of the S3 server [default: those of each machine]
@@ -87,7 +87,7 @@ pub struct EnableArgs {
 /// `barque backup credentials`.
 #[derive(Debug, Args)]
 pub struct CredentialsArgs {
-    /// File with the new AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// File with the new access key, as for `barque backup enable`
     pub file: PathBuf,
     /// Recovery file to update or to write
     #[arg(long, value_name = "FILE")]

@@ -1,6 +1,7 @@
 //! The requests of `barque backup` and `barque restore`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use backup_model::api::{ClaimName, Request, RestoreRequest, Selection};
 use backup_model::restore::{self, Restore};
@@ -28,7 +29,10 @@ pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, reque
     Ok(match request {
         Request::Configure(wanted) => json!(configure(service, *wanted).await?),
         Request::Credentials(credentials) => json!(replace_credentials(service, credentials).await?),
-        Request::Check => json!(service.check_owner(&service.open().await?).await?),
+        Request::Check => {
+            service.check_owner(&service.open().await?).await?;
+            json!(service.is_on_own_disk.load(Ordering::Relaxed))
+        }
         Request::Enable(enabled) => {
             let switch = |opened: &mut Opened| {
                 opened.settings.enabled = enabled;

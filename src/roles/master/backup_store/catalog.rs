@@ -1,10 +1,16 @@
 //! What a store has, found without the cluster's records: each backup of the state has the catalog of that time.
+//!
+//! A listing may be incomplete, so a backup counts as gone only if its file cannot be read either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use backup_model::job::Operation;
 use backup_model::{Backup, RECORDS, Record, Recovery, Settings, Subject};
+use bucket::Bucket;
+use consensus::Remains;
+use consensus::backup::Head;
+use identity::Authority;
 use objects::Error;
 use registry::backups;
 use state::State;
@@ -12,24 +18,62 @@ use state::State;
 use super::owners;
 use super::state_files::{StateFiles, run_job};
 
-/// The number of the store's owner, and the snapshots of the state, oldest first.
-pub(super) async fn survey(recovery: &Recovery) -> Result<(u64, Vec<Backup>), String> {
-    let location = &recovery.store.location;
+/// The content of a store.
+pub(super) struct Survey {
+    /// The number of the store's owner.
+    pub ownership: u64,
+    /// The backups of the state, oldest first.
+    pub backups: Vec<Backup>,
+    /// The newest of them that is not damaged. Its catalog says which backups of claims still exist.
+    pub newest: Option<LoadedState>,
+}
+
+/// A backup of the state, in memory.
+pub(super) struct LoadedState {
+    pub snapshot: String,
+    pub authority: Authority,
+    pub head: Head,
+    pub remains: Remains,
+}
+
+/// Reads a store, and changes nothing in it.
+pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey, String> {
     let failed =
         |error: bucket::Error| format!("{error}. The store's address and credentials are in the recovery file");
     let bucket = bucket::open(&recovery.store).map_err(failed)?;
     let owner = owners::read(&*bucket).await.map_err(failed)?;
     if let Some(owner) = owner.as_ref().filter(|owner| owner.key != recovery.key.id()) {
         return Err(format!(
-            "the recovery file does not have the key of {location}: use that of cluster {}",
-            owner.cluster
+            "the recovery file does not have the key of {}: use that of cluster {}",
+            recovery.store.location, owner.cluster
         ));
     }
-    let files = bucket.list("state/").await.map_err(failed)?;
-    let snapshots = files.iter().filter(|(path, _)| path.contains("/snapshots/"));
-    let generations: BTreeSet<u32> = snapshots.filter_map(|(path, _)| path.split('/').nth(1)?.parse().ok()).collect();
+    let generations = state_generations(&*bucket).await.map_err(failed)?;
+    let mut backups = list_backups(recovery, &generations).await?;
+    let newest = newest_state(scratch, recovery, &backups).await?;
+    if let Some(newest) = &newest {
+        backups.extend(unlisted_backups(&*bucket, &newest.remains.state, &backups).await.map_err(failed)?);
+        backups.sort_by_key(|backup| (backup.generation, backup.time));
+    }
+    Ok(Survey { ownership: owner.map_or(0, |owner| owner.number), backups, newest })
+}
+
+/// The generations of the state's repositories.
+pub(super) async fn state_generations(bucket: &dyn Bucket) -> Result<BTreeSet<u32>, bucket::Error> {
+    let files = bucket.list("state/").await?;
+    let mut generations: BTreeSet<u32> =
+        files.iter().filter_map(|(path, _)| path.split('/').nth(1)?.parse().ok()).collect();
+    let mut next = generations.last().map_or(1, |last| last.saturating_add(1));
+    while bucket.exists(&format!("state/{next}/config")).await? && generations.insert(next) {
+        next = next.saturating_add(1);
+    }
+    Ok(generations)
+}
+
+/// The listed snapshots of the state, oldest first.
+async fn list_backups(recovery: &Recovery, generations: &BTreeSet<u32>) -> Result<Vec<Backup>, String> {
     let mut backups = Vec::new();
-    for &generation in &generations {
+    for &generation in generations {
         let mut listed = match run_job(recovery, &Subject::STATE, generation, Operation::List).await {
             Ok(output) => output.listed,
             Err(error) if error.is_damage && generations.len() > 1 => continue,
@@ -43,20 +87,33 @@ pub(super) async fn survey(recovery: &Recovery) -> Result<(u64, Vec<Backup>), St
             ..Backup::default()
         }));
     }
-    Ok((owner.map_or(0, |owner| owner.number), backups))
+    Ok(backups)
+}
+
+/// The backups of the state that a catalog names and the store has, although it does not list them.
+async fn unlisted_backups(
+    bucket: &dyn Bucket,
+    catalog: &State,
+    listed: &[Backup],
+) -> Result<Vec<Backup>, bucket::Error> {
+    let record = catalog.get(&Subject::STATE.key()).and_then(|stored| stored.decode::<Record>().ok());
+    let mut unlisted = Vec::new();
+    for backup in record.unwrap_or_default().backups {
+        let path = format!("state/{}/snapshots/{}", backup.generation, backup.snapshot);
+        if listed.iter().all(|one| one.snapshot != backup.snapshot) && bucket.exists(&path).await? {
+            unlisted.push(backup);
+        }
+    }
+    Ok(unlisted)
 }
 
 /// The state in the last of these backups that is not damaged.
-pub(super) async fn newest_state(
-    scratch: &Path,
-    recovery: &Recovery,
-    backups: &[Backup],
-) -> Result<Option<State>, String> {
+async fn newest_state(scratch: &Path, recovery: &Recovery, backups: &[Backup]) -> Result<Option<LoadedState>, String> {
     for backup in backups.iter().rev() {
         match StateFiles::download(scratch, recovery, backup).await {
             Ok(files) => {
-                if let Ok((_, _, remains)) = base::blocking(move || files.read()).await {
-                    return Ok(Some(remains.state));
+                if let Ok((authority, head, remains)) = base::blocking(move || files.read()).await {
+                    return Ok(Some(LoadedState { snapshot: backup.snapshot.clone(), authority, head, remains }));
                 }
             }
             Err(error) if error.is_damage => {}

@@ -113,11 +113,15 @@ async fn drill(service: &Service, opened: &Opened, backup: &Backup) -> Result<Ou
 async fn prune(opened: &Opened, record: &Record) -> Result<Outcome, JobError> {
     let bucket = opened.bucket().map_err(|status| status.message)?;
     for generation in record.unused_generations() {
-        let files =
-            bucket.list(&format!("{}/{generation}/", record.subject.path())).await.map_err(|it| it.to_string())?;
+        let root = format!("{}/{generation}/", record.subject.path());
+        let files = bucket.list(&root).await.map_err(|error| error.to_string())?;
         let deletions: Vec<_> = files.iter().map(|(path, _)| bucket.delete(path)).collect();
         let deleted = futures::stream::iter(deletions).buffer_unordered(DELETIONS_AT_ONCE).try_collect::<()>();
         deleted.await.map_err(|error| error.to_string())?;
+        // The record of a deleted claim goes after this prune, and nothing would delete the rest.
+        if bucket.exists(&format!("{root}config")).await.map_err(|error| error.to_string())? {
+            return Err(format!("the store's listing of {root} is incomplete: check the server").into());
+        }
     }
     if record.parent().is_some() {
         let current = record.backups.iter().filter(|backup| backup.generation == record.generation);

@@ -28,7 +28,7 @@ pub(crate) use service::Service;
 
 /// The answers to the paths of [`backup_model::api`].
 pub(crate) struct Api {
-    service: Arc<Service>,
+    pub service: Arc<Service>,
     namespaces: namespaces::Downloads,
 }
 

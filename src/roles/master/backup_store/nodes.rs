@@ -4,6 +4,7 @@ use apiserver::StoreRequest;
 use backup_model::api::{Assignment, FILE_BYTES_MAX, is_repository_file};
 use backup_model::job::Presigned;
 use backup_model::{Run, Task};
+use bucket::Checksum;
 use bytes::Bytes;
 use http::Method;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -68,7 +69,14 @@ pub(super) async fn files(service: &Service, request: &StoreRequest<'_>) -> Resu
         }
         // A URL outlives its run. A pack is harmless without an index, which a master has to write.
         Method::POST if file.starts_with("data/") => {
-            json!(bucket.presign(path, creates).filter(|_| opened.settings.conditional_writes))
+            let checksum = query.get("md5").and_then(Checksum::parse);
+            if !opened.settings.conditional_writes {
+                json!(null)
+            } else if creates {
+                json!(bucket.presign_create(path, checksum.as_ref()))
+            } else {
+                json!(bucket.presign_read(path))
+            }
         }
         _ => return Err(forbidden(path)),
     };

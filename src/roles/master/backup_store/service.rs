@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup_model::api::{Report, parse_run_name};
-use backup_model::{Ownership, Record, Recovery, Settings, Subject, Task};
+use backup_model::{Ownership, Record, Recovery, Settings, StoreFacts, Subject, Task};
 use bucket::Bucket;
 use identity::Seal;
 use objects::{Key, Object, Status};
@@ -27,6 +28,8 @@ pub(crate) struct Service {
     pub cluster: String,
     /// The directory for backups of the state while they are uploaded or read.
     pub scratch: PathBuf,
+    /// Whether the store was a directory on this master's disk when [`Self::check_owner`] last reached it.
+    pub is_on_own_disk: AtomicBool,
 }
 
 /// The store as of one state.
@@ -54,6 +57,13 @@ impl Opened {
 }
 
 impl Service {
+    /// The store in this master's status; `None` if none was configured.
+    pub fn facts(&self, state: &State) -> Option<StoreFacts> {
+        let mut facts = backups::overview(state)?.facts(base::clock::now());
+        facts.on_own_disk = self.is_on_own_disk.load(Ordering::Relaxed);
+        Some(facts)
+    }
+
     /// A state with every acknowledged write.
     pub(super) async fn state(&self) -> Result<State, Status> {
         self.store.fresh(Instant::now() + store::DEADLINE).await.map_err(|error| Status::unavailable(error.to_string()))
@@ -150,6 +160,8 @@ impl Service {
             let remedy = "mount it on every master, or if its files are lost, disable backups and enable them again";
             store_error(bucket::Error::Refused(format!("the store {location} is empty: {remedy}")))
         })?;
+        let data_dir = self.scratch.parent().unwrap_or(&self.scratch);
+        self.is_on_own_disk.store(bucket.shares_disk_with(data_dir).await.unwrap_or(false), Ordering::Relaxed);
         if owner.ownership(&self.cluster, id, *ownership) == Ownership::Inherited {
             owner = owners::succeed(&*bucket, owner.number, &self.cluster, id).await.map_err(store_error)?;
         }

@@ -28,12 +28,33 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     }
     // A store has the state and its keys, and findings of its own.
     let has_store = seen.cluster.backup_store.as_ref().is_some_and(|store| store.enabled && store.state.is_some());
-    if !has_store && seen.local.is_none() && seen.answering().any(|(_, facts)| facts.backups.is_some()) {
+    if seen.local.is_some() || seen.answering().all(|(_, facts)| facts.backups.is_none()) {
+        return found;
+    }
+    if has_store {
+        found.extend(store_on_own_disk(seen));
+    } else {
         found.extend(freshness(seen));
         found.extend(copies(seen));
         found.extend(keys(seen));
     }
     found
+}
+
+/// A store on a master's disk is lost with that disk, so it does not replace copies of the masters' backups.
+fn store_on_own_disk(seen: &Observation) -> Option<Finding> {
+    // A master that does not lead may not have looked at the store since it was changed.
+    if !seen.cluster.backup_store.as_ref()?.on_own_disk {
+        return None;
+    }
+    if age(seen, |backups| backups.elsewhere).is_some() {
+        return copies(seen);
+    }
+    Some(Warning.finding(
+        "no-backup-copy",
+        "No backup is stored outside the masters: the backup store is a directory on a master's own disk.",
+        "Mount a share at that directory, or run `barque backup disable` and then `barque backup enable` with another store.",
+    ))
 }
 
 fn freshness(seen: &Observation) -> Option<Finding> {

@@ -309,6 +309,19 @@ fn a_new_local_cluster_has_no_warnings() {
 }
 
 #[test]
+fn store_on_the_disk_of_a_master_is_no_copy_outside_the_masters() {
+    let without_copies = |on_own_disk: bool| {
+        observed(|views| {
+            let store = json!({"enabled": true, "state": "2030-06-01T11:30:00Z", "on_own_disk": on_own_disk});
+            set(views, ALL, "backup_store", &store);
+            set(views, ALL, "backups.elsewhere", &Value::Null);
+        })
+    };
+    check(&without_copies(false), &[], &[]);
+    check(&without_copies(true), &["no-backup-copy"], &["own disk"]);
+}
+
+#[test]
 fn overdue_backup_in_the_store_names_its_claims() {
     let overdue = json!({"count": 2, "names": ["shop/data"]});
     let seen = with(ALL, "backup_store", json!({"enabled": true, "overdue": overdue}));

@@ -13,7 +13,7 @@ use objects::allocation::Network;
 use state::{Change, Command, Origin, RequestId, Transaction};
 
 pub use self::adapt::{ClaimFate, Plan, Request};
-use super::catalog;
+use super::catalog::{self, Survey};
 use super::state_files::StateFiles;
 use crate::{Error, Options, folder, restore};
 
@@ -42,28 +42,31 @@ impl Site {
     pub fn download<'a>(request: &'a Request, dir: &'a Path) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
             let Request { recovery, at, .. } = request;
-            let (ownership, backups) = catalog::survey(recovery).await.map_err(Error::Refused)?;
+            let scratch = dir.join(SCRATCH);
+            let Survey { ownership, backups, newest } =
+                catalog::survey(&scratch, recovery).await.map_err(Error::Refused)?;
             let Some(position) = backups.iter().rposition(|backup| backup.is_as_of(*at)) else {
                 return Err(Error::Refused(match backups.first() {
                     Some(oldest) => format!("no backup is as old as --at: the oldest is of {:.0}", oldest.time),
                     None => format!("{} has no backup of the cluster's state", recovery.store.location),
                 }));
             };
-            let scratch = dir.join(SCRATCH);
             let read = async |backup: &Backup| {
                 let files = StateFiles::download(&scratch, recovery, backup).await.map_err(|error| error.message)?;
                 files.read().map_err(|error| error.to_string())
             };
-            let (authority, head, remains) = read(&backups[position]).await.map_err(|reason| {
+            let catalog = newest.as_ref().map(|newest| newest.remains.state.clone());
+            let chosen = match newest.filter(|newest| newest.snapshot == backups[position].snapshot) {
+                Some(newest) => Ok((newest.authority, newest.head, newest.remains)),
+                None => read(&backups[position]).await,
+            };
+            let (authority, head, remains) = chosen.map_err(|reason| {
                 let earlier =
                     backups[..position].last().map(|it| format!(". For the one before it, pass --at {:.0}", it.time));
                 let (time, earlier) = (backups[position].time, earlier.unwrap_or_default());
                 Error::Refused(format!("failed to read the backup of {time:.0}: {reason}{earlier}"))
             })?;
-            // The newest catalog knows which backups of claims still exist.
-            let newest =
-                catalog::newest_state(&scratch, recovery, &backups[position + 1..]).await.map_err(Error::Refused)?;
-            let catalog = newest.as_ref().unwrap_or(&remains.state);
+            let catalog = catalog.as_ref().unwrap_or(&remains.state);
             let sealed =
                 super::sealed::seal(&authority.signing_seal()?, recovery).map_err(|it| Error::Refused(it.message))?;
             let settings = backup_model::Settings {

@@ -1,0 +1,48 @@
+//! The checksum of an upload. A bucket with Object Lock refuses uploads without one.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use md5::{Digest, Md5};
+
+use crate::Error;
+
+/// The header that carries a [`Checksum`]. Many servers do not know the newer `x-amz-checksum-*`.
+pub(crate) const CONTENT_MD5: &str = "content-md5";
+
+/// The MD5 digest of a file, in base64.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Checksum(String);
+
+impl Checksum {
+    /// Computes the checksum on another thread, because a pack takes many milliseconds.
+    pub(crate) async fn of(content: Bytes) -> Result<Self, Error> {
+        let computed = base::spawn_blocking(move || Self(STANDARD.encode(Md5::digest(&content[..])))).await;
+        computed.map_err(|error| Error::Unavailable(format!("failed to compute a checksum: {error}")))
+    }
+
+    /// Parses the checksum that a node wants to have signed; `None` if the text is not one.
+    pub fn parse(text: &str) -> Option<Self> {
+        let digest = STANDARD.decode(text).ok()?;
+        (digest.len() == 16).then(|| Self(text.to_owned()))
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn checksum_is_the_md5_digest_in_base64() {
+        let checksum = Checksum::of(Bytes::from_static(b"abc")).await.unwrap();
+        assert_eq!(checksum.as_str(), "kAFQmDzST7DWlj99KOF/cg==");
+        assert_eq!(Checksum::parse(checksum.as_str()), Some(checksum));
+        for invalid in ["", "YWJj", "kAFQmDzST7DWlj99KOF/cg==\nhost:a"] {
+            assert_eq!(Checksum::parse(invalid), None, "{invalid}");
+        }
+    }
+}
