@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use configuration::RuntimeChoice;
 
 use crate::access::args::{AccessArgs, AuthCommand, LoginArgs, LogoutArgs, RevokeArgs};
-use crate::admin::backup_store::args::{RestoreArgs, SelectionArgs, SiteArgs, StoreCommand};
+use crate::admin::backup_store::args::{RestoreArgs, SelectionArgs, SiteArgs, SiteCommand, StoreCommand};
 use crate::daemons::hollow_args::HollowArgs;
 use crate::flags;
 pub use crate::flags::AdministratorOptions;
@@ -92,6 +92,11 @@ pub enum Command {
     Backup(BackupArgs),
     /// Restore a claim, a namespace or the claims of a lost node from the backup store
     Restore(RestoreArgs),
+    /// Return a cluster to service that has withdrawn because it was restored elsewhere
+    Site {
+        #[command(subcommand)]
+        command: SiteCommand,
+    },
     /// Diagnose pod network problems
     Net(NetArgs),
     /// Check and finish a rolling upgrade
@@ -742,6 +747,7 @@ mod tests {
             "barque master restore --config f --backup b --keys k --dry-run -o json",
             "barque backup create --to b --kubeconfig f -o json",
             "barque backup list",
+            "barque site resume --kubeconfig f",
             "barque backup verify b --keys k -o json",
             "barque backup keys --dir d --to k",
             "barque node --masters a:1,b:2,c:3 --token t",

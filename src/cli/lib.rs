@@ -114,6 +114,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Volume { command } => Box::pin(admin::volume::run(command)).await,
         Command::Backup(args) => admin::backup::run(args).await,
         Command::Restore(args) => Box::pin(admin::backup_store::restore::run(args)).await,
+        Command::Site { command } => Box::pin(admin::backup_store::withdrawal::run(command)).await,
         Command::Doctor { args, output } => Box::pin(machine::doctor::run(args, output)).await,
         Command::Net(args) => admin::net::run(args).await,
         Command::Upgrade(args) => admin::upgrade::run(args).await,

@@ -40,14 +40,15 @@ async fn from_store(options: &master::Options, args: &MasterRestoreArgs) -> Resu
     progress.done();
     eprint!("{}", site::describe(&site, &request));
     let shown = json!({"master": options.name, "dryRun": args.dry_run, "backup": site.head, "plan": site.plan});
+    let commands = site::machine_commands(&site.plan.machines, &request);
     site.install(options, args.dry_run, &mut |phase| progress.begin(phase)).await?;
     progress.done();
     match args.output {
         Output::Json => println!("{shown}"),
-        Output::Text if args.dry_run => println!("Nothing was changed."),
+        Output::Text if args.dry_run => print!("Nothing was changed.\n{commands}"),
         Output::Text => {
-            println!(
-                "Start master {}, and join the other masters and the nodes.\n{}",
+            print!(
+                "Start master {}, and join the other masters and the nodes.\n{}\n{commands}",
                 options.name,
                 site::next_steps(&request)
             )

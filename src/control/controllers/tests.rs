@@ -24,6 +24,7 @@ mod sets;
 mod sizes;
 mod topology;
 mod volumes;
+mod withdrawal;
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;

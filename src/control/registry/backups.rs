@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use backup_model::restore::{Former, Restore};
-use backup_model::{Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary};
+use backup_model::{Withdrawal, Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::Key;
 use placement::claims;
@@ -12,6 +12,18 @@ use state::{State, Stored, Term};
 /// The settings; `None` if no store was ever configured.
 pub fn settings(state: &State) -> Option<Settings> {
     state.get(&Settings::key())?.decode().ok()
+}
+
+/// Why the cluster announces no floating address of a Service; `None` if it does.
+pub fn withdrawal(state: &State) -> Option<Withdrawal> {
+    struct Recorded(Option<Withdrawal>);
+    let read = |stored: &Stored| Recorded(stored.decode::<Settings>().ok().and_then(|settings| settings.withdrawal));
+    state.get(&Settings::key())?.summary(read).0.clone()
+}
+
+/// Whether the cluster has withdrawn in favor of a copy of it.
+pub fn has_successor(state: &State) -> bool {
+    matches!(withdrawal(state), Some(Withdrawal::Successor(_)))
 }
 
 /// The record of a subject; an empty one if it has none for this store.

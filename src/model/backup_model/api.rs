@@ -62,6 +62,8 @@ pub enum Request {
     Check,
     /// Enables or disables backups.
     Enable(bool),
+    /// Ends the cluster's [`Withdrawal`](crate::Withdrawal), and returns it; null if there was none.
+    ResumeSite,
     /// Requests a task for some subjects, and returns them.
     Run(Task, Selection),
     /// Returns the [`Record`](crate::Record)s of all claims that have had this name; without one, that of the state.

@@ -22,7 +22,7 @@ pub mod text;
 
 pub use backup::{Backup, Consistency, Drill};
 pub use overview::{Overview, Problems, StoreFacts, Summary};
-pub use ownership::{Owner, Ownership};
+pub use ownership::{Owner, Ownership, Withdrawal};
 pub use record::{EXECUTOR_LABEL, Record, SOURCE_LABEL};
 pub use retention::Retention;
 pub use run::{Failure, JobError, LEADER, Outcome, Progress, Run, Task};

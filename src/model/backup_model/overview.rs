@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::restore::Restore;
-use crate::{Backup, Consistency, Drill, Failure, Policy, Record, Run, Settings, Subject, Task, text};
+use crate::{Backup, Consistency, Drill, Failure, Policy, Record, Run, Settings, Subject, Task, Withdrawal, text};
 
 /// For how long a backup may be due: it waits for the other claims of its node.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(6);
@@ -152,6 +152,10 @@ pub struct StoreFacts {
     pub enabled: bool,
     /// The cluster that has taken the store over.
     pub superseded_by: Option<String>,
+    /// Why the cluster announces no floating addresses.
+    pub withdrawal: Option<Withdrawal>,
+    /// The namespaces in which pods still run, although the cluster has a successor.
+    pub still_running: Problems,
     /// Whether the store is a directory on the disk of the reporting master.
     pub on_own_disk: bool,
     /// The time of the state's newest backup.
@@ -178,7 +182,8 @@ pub struct Problems {
 }
 
 impl Problems {
-    fn add(&mut self, subject: &Subject) {
+    /// Counts one more subject, and names it if it is among the first.
+    pub fn add(&mut self, subject: &impl ToString) {
         self.count += 1;
         if self.names.len() < NAMED_MAX {
             self.names.push(subject.to_string());

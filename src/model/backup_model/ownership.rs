@@ -24,13 +24,64 @@ pub enum Ownership {
     Lost,
 }
 
+/// Why a cluster announces no floating address of a Service, until `barque site resume`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Withdrawal {
+    /// The cluster with this id has replaced it. It also withdraws its API address, and its CronJobs start no Jobs.
+    Successor(String),
+    /// It rehearses the restore of a cluster that still has these addresses.
+    Rehearsal,
+}
+
+impl Withdrawal {
+    /// The cause, as a sentence without its period.
+    pub fn cause(&self) -> String {
+        match self {
+            Self::Successor(other) => format!("This cluster was replaced by its copy {other}"),
+            Self::Rehearsal => "This cluster is a rehearsal".to_owned(),
+        }
+    }
+}
+
 impl Owner {
+    /// Whether this owner has taken the store from `cluster`, whose state knows `known` as the last owner.
+    ///
+    /// Not every lost store has a successor: the store may have been emptied and reused or rolled back, or the cluster
+    /// may have been restored from a file that is older than the last change of owner. Such a cluster must keep serving.
+    pub fn is_successor_of(&self, cluster: &str, known: &Owner) -> bool {
+        known.cluster == cluster && self.cluster != cluster && self.key == known.key && self.number > known.number
+    }
+
     /// The relation of `cluster`, whose state has the store's key id and the last owner number that it knows.
     pub fn ownership(&self, cluster: &str, key: &str, known: u64) -> Ownership {
         match self.key == key {
             true if self.cluster == cluster => Ownership::Own,
             true if self.number == known => Ownership::Inherited,
             _ => Ownership::Lost,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owner(number: u64, cluster: &str, key: &str) -> Owner {
+        Owner { number, cluster: cluster.into(), key: key.into() }
+    }
+
+    #[test]
+    fn only_a_later_owner_of_a_store_that_the_cluster_owned_is_its_successor() {
+        for (case, present, known, expected) in [
+            ("restored elsewhere", owner(3, "c.new", "k"), owner(2, "c.own", "k"), true),
+            ("taken back by the original", owner(3, "c", "k"), owner(2, "c.own", "k"), true),
+            ("still the owner", owner(2, "c.own", "k"), owner(2, "c.own", "k"), false),
+            ("restored from an old file", owner(3, "c.lost", "k"), owner(2, "c", "k"), false),
+            ("store reused with another key", owner(3, "d", "other"), owner(2, "c.own", "k"), false),
+            ("store rolled back", owner(1, "c", "k"), owner(2, "c.own", "k"), false),
+        ] {
+            assert_eq!(present.is_successor_of("c.own", &known), expected, "{case}");
         }
     }
 }

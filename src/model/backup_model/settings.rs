@@ -10,7 +10,7 @@ use serde_json::json;
 use url::Url;
 
 use crate::credentials::Credentials;
-use crate::{Retention, Secret, Subject};
+use crate::{Retention, Secret, Subject, Withdrawal};
 
 /// The resource of [`Settings`].
 pub const SETTINGS: &str = "backupstores.barque";
@@ -235,6 +235,9 @@ pub struct Settings {
     pub ownership: u64,
     /// The cluster that has taken the store over.
     pub superseded_by: Option<String>,
+    /// Why this cluster announces no floating addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawal: Option<Withdrawal>,
     /// Retention and drills.
     pub policy: Policy,
 }

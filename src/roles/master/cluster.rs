@@ -210,7 +210,7 @@ impl Cluster for Serving {
         shown["controllers"] =
             json!(self.observed.backlog().map(|backlog| json!({"revision": backlog.revision.0, "busy": backlog.busy})));
         shown["backups"] = self.backups.status();
-        if let Some(facts) = self.backup_store.service.facts(&state) {
+        if let Some(facts) = self.backup_store.facts(&state) {
             shown["backup_store"] = json!(facts);
         }
         shown["volumes"] = json!(explain::volumes::facts(&state));

@@ -28,6 +28,13 @@ pub enum StoreCommand {
     Dump(DumpArgs),
 }
 
+/// `barque site …`.
+#[derive(Debug, Subcommand)]
+pub enum SiteCommand {
+    /// Announce the floating addresses and run the CronJobs again, after this cluster has withdrawn for a restored copy of it
+    Resume(ClusterArgs),
+}
+
 /// The cluster.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
@@ -77,7 +84,7 @@ pub struct EnableArgs {
     /// Time between restore drills; 0 disables them [default: 7, or the previous setting]
     #[arg(long, value_name = "DAYS")]
     pub drill_days: Option<u16>,
-    /// Take the store from another copy of this cluster, whose backups then stop
+    /// Take the store from another copy of this cluster, whose backups, floating addresses and CronJobs then stop
     #[arg(long)]
     pub take_over: bool,
     #[command(flatten)]
@@ -171,7 +178,7 @@ pub struct SiteArgs {
     /// Restore the newest backups up to this time, which is in UTC unless it has an offset
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "recovery_file")]
     pub at: Option<Timestamp>,
-    /// Only read the store, and leave it to the original cluster
+    /// Only read the store, and leave it and the floating addresses to the original cluster
     #[arg(long, requires = "recovery_file")]
     pub rehearsal: bool,
     /// Restore only the state, because the nodes and their volumes have survived

@@ -10,6 +10,7 @@ mod recovery_file;
 pub(crate) mod restore;
 mod runs;
 pub(crate) mod site;
+pub(crate) mod withdrawal;
 
 use backup_model::Task;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use backup_model::{Recovery, text};
-use explain::text::counted;
-use master::site::{ClaimFate, Request, Site};
+use explain::text::{counted, names};
+use master::site::{ClaimFate, Machines, Request, Site};
 
 use super::args::SiteArgs;
 use super::recovery_file;
@@ -16,8 +16,35 @@ pub fn next_steps(request: &Request) -> &'static str {
         return "Add this master's address to `masters` in node.yaml on the surviving nodes, and restart their agents.\n\
             For each lost node, run `barque restore node/NAME`.";
     }
+    if request.rehearsal {
+        return "Claims are restored once the other machines have joined, or after five minutes: see `barque backup list`.\n\
+            The pods have the original's Secrets, and can use the same outside services. To end the rehearsal, run\n\
+            `barque leave --force --delete-data` on each of its machines.";
+    }
     "Claims are restored once the other machines have joined, or after five minutes: see `barque backup list`.\n\
      When you have checked the data, resume the CronJobs with `barque restore cronjobs`."
+}
+
+/// The commands that give the new machines the settings of the lost ones; empty if those had none.
+pub fn machine_commands(machines: &Machines, request: &Request) -> String {
+    let mut text = String::new();
+    // A rehearsal leaves the address to the original.
+    if !request.rehearsal
+        && let Some(address) = machines.api_address
+    {
+        text += &format!("\nSet the API address again, if it suits this network:\n    barque api-address set {address}\n");
+    }
+    if !machines.nodes.is_empty() {
+        text += "\nLabel and taint the nodes again when they have joined. Change the names if the new ones differ:\n";
+    }
+    for (name, node) in &machines.nodes {
+        for (verb, arguments) in [("label", &node.labels), ("taint", &node.taints)] {
+            if !arguments.is_empty() {
+                text += &format!("    kubectl {verb} node {name} --overwrite {}\n", arguments.join(" "));
+            }
+        }
+    }
+    text
 }
 
 pub fn request(file: &Path, args: &SiteArgs) -> Result<Request, Error> {
@@ -45,8 +72,12 @@ pub fn describe(Site { head, plan, .. }: &Site, request: &Request) -> String {
         }
         ClaimFate::Lost => format!("Claim {name} has NO BACKUP. Its pods wait until you recreate the claim."),
     });
-    let store = if request.rehearsal { "The store is only read." } else { "This cluster takes the store over." };
-    let lines = [
+    let store = if request.rehearsal {
+        "The store is only read, and no floating address is announced."
+    } else {
+        "This cluster takes the store over; if the former one still runs, it withdraws its floating addresses."
+    };
+    let mut lines = vec![
         format!("The state has {} as of {made}. {store}", counted(head.objects, "object")),
         format!(
             "The restore removes {} and suspends {}.",
@@ -55,5 +86,26 @@ pub fn describe(Site { head, plan, .. }: &Site, request: &Request) -> String {
         ),
         LOST_REVOCATIONS.to_owned(),
     ];
+    if !plan.jobs.is_empty() {
+        lines.push(format!("Unfinished Jobs are suspended: {}.", names(&plan.jobs)));
+    }
     lines.into_iter().chain(claims).map(|line| format!("    {line}\n")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use backup_model::{BackupKey, Destination, Location};
+
+    use super::*;
+
+    #[test]
+    fn api_address_is_set_again_unless_the_restore_is_a_rehearsal() {
+        let store = Destination { location: Location::Directory { path: "/s".into() }, credentials: None, ca: None };
+        let recovery = Recovery { format: 1, cluster: "c".into(), store, key: BackupKey::new([0; 32]) };
+        let mut request = Request { recovery, at: None, rehearsal: false, state_only: false, all_claims: false };
+        let machines = Machines { api_address: Some([192, 0, 2, 100].into()), ..Machines::default() };
+        assert!(machine_commands(&machines, &request).contains("barque api-address set 192.0.2.100\n"));
+        request.rehearsal = true;
+        assert_eq!(machine_commands(&machines, &request), "");
+    }
 }

@@ -46,6 +46,10 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
         Some(request) => download(setup, request).await?,
         None => None,
     };
+    let mut machines = site.as_ref().map(|site| site.plan.machines.clone()).unwrap_or_default();
+    if args.api_address.is_some() {
+        machines.api_address = None;
+    }
     let settings = plan(setup, args, site.as_ref().and_then(Site::network)).await?;
     let founding = setup.master_options(&settings)?;
     if let (Some(address), Some(options)) = (args.api_address, &founding) {
@@ -85,7 +89,7 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
         println!("\nThe token gives full control of the cluster: keep it secret. It expires at {expires:.0}.");
     }
     if let Some(request) = &request {
-        println!("\n{}", site::next_steps(request));
+        print!("\n{}\n{}", site::next_steps(request), site::machine_commands(&machines, request));
     }
     Ok(())
 }

@@ -45,6 +45,8 @@ pub const ASSIGNED: &str = "Assigned";
 pub const NODE_ADDRESSES: &str = "NodeAddresses";
 /// The reason in a record whose address no node can take over.
 pub const NO_ELIGIBLE_NODE: &str = "NoEligibleNode";
+/// The reason in every record of a cluster that leaves its addresses to another copy of it.
+pub const WITHDRAWN: &str = "Withdrawn";
 /// The reason in a record for whose address another host answers.
 pub const ADDRESS_CONFLICT: &str = "AddressConflict";
 

@@ -81,7 +81,7 @@ impl Holder {
     pub async fn run(self: Arc<Self>, consensus: Arc<Consensus>, stopping: Stopping) {
         let following = async {
             while !stopping.is_stopping() {
-                let record = registry::api_address(&self.store.shared());
+                let record = self.wanted();
                 let mut forwarding = None;
                 let serving = async {
                     match record {
@@ -104,9 +104,15 @@ impl Holder {
         }
     }
 
+    /// The address to answer for. A cluster that has a successor leaves it to that one.
+    fn wanted(&self) -> Option<ApiAddress> {
+        let state = self.store.shared();
+        if registry::backups::has_successor(&state) { None } else { registry::api_address(&state) }
+    }
+
     async fn record_changed(&self, known: Option<ApiAddress>) {
         let mut changes = self.store.changes();
-        while registry::api_address(&self.store.shared()) == known {
+        while self.wanted() == known {
             if changes.changed().await.is_err() {
                 return std::future::pending().await;
             }

@@ -40,6 +40,7 @@ pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, reque
             };
             service.update(&switch).await.map(|_| Value::Null)?
         }
+        Request::ResumeSite => json!(super::succession::resume(service).await?),
         Request::Run(task, selection) => json!(request_runs(service, task, &selection).await?),
         Request::Records(None) => json!([service.open().await?.record(&Subject::STATE)?]),
         Request::Records(Some(claim)) => {

@@ -61,6 +61,7 @@ pub(super) async fn configure(service: &Service, wanted: Configuration) -> Resul
         conditional_writes,
         ownership: owner.number,
         superseded_by: None,
+        withdrawal: if wanted.take_over { None } else { backups::withdrawal(&state) },
         policy: wanted.policy,
     };
     let knows_backups = !backups::record(&state, &settings, &Subject::STATE).map_err(Status::internal)?.backups.is_empty();
@@ -81,7 +82,7 @@ pub(super) async fn configure(service: &Service, wanted: Configuration) -> Resul
 fn owned_by_copy(owner: &Owner) -> Status {
     refused(format!(
         "the store belongs to {}, another copy of this cluster: choose another prefix, or pass --take-over to stop that \
-         copy's backups",
+         copy's backups, floating addresses and CronJobs",
         owner.cluster
     ))
 }

@@ -13,10 +13,10 @@ use consensus::Leadership;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::warn;
 
 use super::service::{Opened, Service};
 use super::state_files::{StateFiles, run_job};
+use super::succession::watch_owner;
 use crate::backups::{self, Backups};
 
 const DELETIONS_AT_ONCE: usize = 8;
@@ -28,18 +28,8 @@ pub(crate) async fn run(service: Arc<Service>, backups: Arc<Backups>, mut leader
     while let Ok(tenure) = leadership.wait_for(|now| matches!(now, Leadership::Leader { .. })).await.map(|now| *now) {
         tokio::select! {
             _ = leadership.wait_for(|now| *now != tenure) => {}
-            _ = futures::future::join(check_owner(&service), dispatch(&service, &backups)) => {}
+            _ = futures::future::join(watch_owner(&service), dispatch(&service, &backups)) => {}
         }
-    }
-}
-
-/// A cluster that comes back after it was restored elsewhere learns that here, before its next backup is due.
-async fn check_owner(service: &Service) {
-    if registry::backups::settings(&service.store.current()).is_some_and(|settings| settings.is_active())
-        && let Ok(opened) = service.open().await
-        && let Err(status) = service.check_owner(&opened).await
-    {
-        warn!(reason = status.message, "failed to confirm ownership of the backup store");
     }
 }
 

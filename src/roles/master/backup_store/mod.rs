@@ -12,29 +12,41 @@ pub(crate) mod sealed;
 mod service;
 pub mod site;
 mod state_files;
+mod succession;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use apiserver::StoreRequest;
+use backup_model::StoreFacts;
 use backup_model::api::{FILES, RUNS, STORE};
 use bytes::Bytes;
 use http::Method;
 use objects::Status;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use state::State;
 
 pub(crate) use leader::run as run_leader;
 pub(crate) use service::Service;
 
 /// The answers to the paths of [`backup_model::api`].
 pub(crate) struct Api {
-    pub service: Arc<Service>,
+    service: Arc<Service>,
     namespaces: namespaces::Downloads,
 }
 
 impl Api {
     pub fn new(service: Arc<Service>) -> Self {
         Self { service, namespaces: namespaces::Downloads::default() }
+    }
+
+    /// The store in this master's status; `None` if none was configured.
+    pub fn facts(&self, state: &State) -> Option<StoreFacts> {
+        let mut facts = registry::backups::overview(state)?.facts(base::clock::now());
+        facts.on_own_disk = self.service.is_on_own_disk.load(Ordering::Relaxed);
+        succession::report(state, &mut facts);
+        Some(facts)
     }
 
     pub async fn answer(&self, request: StoreRequest<'_>) -> Result<Bytes, Status> {

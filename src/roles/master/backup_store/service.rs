@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup_model::api::{Report, parse_run_name};
-use backup_model::{Ownership, Record, Recovery, Settings, StoreFacts, Subject, Task};
+use backup_model::{Owner, Ownership, Record, Recovery, Settings, Subject, Task, Withdrawal};
 use bucket::Bucket;
 use identity::Seal;
 use objects::{Key, Object, Status};
@@ -57,13 +57,6 @@ impl Opened {
 }
 
 impl Service {
-    /// The store in this master's status; `None` if none was configured.
-    pub fn facts(&self, state: &State) -> Option<StoreFacts> {
-        let mut facts = backups::overview(state)?.facts(base::clock::now());
-        facts.on_own_disk = self.is_on_own_disk.load(Ordering::Relaxed);
-        Some(facts)
-    }
-
     /// A state with every acknowledged write.
     pub(super) async fn state(&self) -> Result<State, Status> {
         self.store.fresh(Instant::now() + store::DEADLINE).await.map_err(|error| Status::unavailable(error.to_string()))
@@ -153,7 +146,7 @@ impl Service {
     }
 
     /// Checks that this cluster may write to the store. Takes it over from the cluster that this one was restored from,
-    /// and stops all backups if another has taken it over.
+    /// and stops all backups if another has taken it over. If that is this cluster's successor, this one withdraws.
     pub(super) async fn check_owner(&self, opened: &Opened) -> Result<(), Status> {
         let (bucket, Settings { id, ownership, location, .. }) = (opened.bucket()?, &opened.settings);
         let mut owner = owners::read(&*bucket).await.map_err(store_error)?.ok_or_else(|| {
@@ -166,11 +159,20 @@ impl Service {
             owner = owners::succeed(&*bucket, owner.number, &self.cluster, id).await.map_err(store_error)?;
         }
         let is_own = owner.ownership(&self.cluster, id, *ownership) == Ownership::Own;
+        let withdraws = !is_own && self.must_withdraw(opened, &*bucket, &owner).await?;
+        if withdraws {
+            warn!(successor = owner.cluster, "this cluster was restored elsewhere, and withdraws its floating addresses");
+        }
         let note = |now: &mut Opened| {
             match is_own {
                 _ if now.settings != opened.settings => {}
                 true => now.settings.ownership = owner.number,
-                false => now.settings.superseded_by = Some(owner.cluster.clone()),
+                false => {
+                    now.settings.superseded_by = Some(owner.cluster.clone());
+                    if withdraws {
+                        now.settings.withdrawal = Some(Withdrawal::Successor(owner.cluster.clone()));
+                    }
+                }
             }
             Ok(Vec::new())
         };
@@ -178,6 +180,18 @@ impl Service {
             self.update(&note).await?;
         }
         if is_own { Ok(()) } else { Err(refused(format!("cluster {} has taken the store over", owner.cluster))) }
+    }
+
+    /// Whether the store's owner is this cluster's successor, and that is news: after `barque site resume` it is not.
+    async fn must_withdraw(&self, opened: &Opened, bucket: &dyn Bucket, owner: &Owner) -> Result<bool, Status> {
+        if opened.settings.superseded_by.is_some() || opened.state.level() < state::level::SITE_SUCCESSION {
+            return Ok(false);
+        }
+        match owners::numbered(bucket, opened.settings.ownership).await {
+            Ok(known) => Ok(owner.is_successor_of(&self.cluster, &known)),
+            Err(bucket::Error::NotFound(_)) => Ok(false),
+            Err(error) => Err(store_error(error)),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Findings about the backups in the store.
 
-use backup_model::Task;
+use backup_model::{StoreFacts, Task, Withdrawal};
+use explain::text::names;
 
 use crate::admin::status::finding::Finding;
 use crate::admin::status::finding::Severity::{Critical, Info, Warning};
@@ -15,9 +16,10 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         found.push(Critical.finding(
             "store-taken-over",
             format!("This cluster was restored elsewhere as {other}, which has taken the backup store over. Nothing is backed up here."),
-            "Shut down one of the two. To keep this one, run `barque backup enable` with --take-over.",
+            "Shut down all machines of one of the two. To keep this one, run `barque backup enable` with --take-over.",
         ));
     }
+    found.extend(withdrawal(seen, store));
     for (task, problems) in &store.failed {
         let code = match task {
             Task::Backup => "store-backup-failed",
@@ -54,4 +56,27 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         )
     }));
     found
+}
+
+fn withdrawal(seen: &Observation, store: &StoreFacts) -> Option<Finding> {
+    let withdrawal = store.withdrawal.as_ref()?;
+    let cause = withdrawal.cause();
+    if *withdrawal == Withdrawal::Rehearsal {
+        return Some(Info.finding(
+            "rehearsal",
+            format!("{cause}: it only reads the backup store, and announces no floating address of a Service."),
+            "In a network that the original's clients cannot reach, `barque site resume` announces the addresses.",
+        ));
+    }
+    let mut message = format!("{cause}: it announces no floating address, and its CronJobs start no Jobs.");
+    if let Some(namespaces) = store.still_running.text() {
+        message += &format!(" Pods still run in {namespaces}, and can be reached at the nodes' own addresses.");
+    }
+    let nodes: Vec<&str> = seen.cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+    let nodes = if nodes.is_empty() { String::new() } else { format!(" and its nodes ({})", names(&nodes)) };
+    let remedy = format!(
+        "To retire this cluster, power off its masters{nodes}, or run `barque leave --force` on each: stopping the \
+         services leaves the pods running. To keep it, shut down the other one, and run `barque site resume`."
+    );
+    Some(Critical.finding("site-withdrawn", message, remedy))
 }

@@ -50,7 +50,11 @@ fn foreign(address: &Address, master: Option<&str>, reason: &str) -> Option<Find
                 "Split brain: {place} serves another cluster with the same keys (another restore or rebuild of this \
                  one, or a master from before it). Clients can write to both, and the writes are never merged."
             ),
-            format!("Keep one cluster. On the other's masters run `systemctl stop barque-master`, {rejoin}."),
+            format!(
+                "Keep one cluster. If the other has only masters, run `systemctl stop barque-master` on each, {rejoin}. \
+                 If it has nodes of its own, their pods and floating addresses outlast its masters: power off all its \
+                 machines, or run `barque leave --force` on every one before any of them joins this cluster."
+            ),
         ));
     }
     (reason.contains(OTHER_AUTHORITY) || reason.contains(OTHER_CLUSTER)).then(|| {

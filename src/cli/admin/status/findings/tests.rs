@@ -104,7 +104,7 @@ fn masters_of_another_cluster_or_an_earlier_epoch_are_reported() {
     let mut twins = observed(|_| ());
     let other = |port: u16, reason: &str| (at(port, Err("")).1, reason.to_owned());
     twins.others = vec![other(8, "as it was before it was rebuilt or restored at 2030"), other(9, REFUSED)];
-    check(&twins, &["split-cluster"], &["127.0.0.1:8"]);
+    check(&twins, &["split-cluster"], &["127.0.0.1:8", "nodes of its own", "barque leave --force"]);
 }
 
 #[test]
@@ -319,6 +319,14 @@ fn store_on_the_disk_of_a_master_is_no_copy_outside_the_masters() {
     };
     check(&without_copies(false), &[], &[]);
     check(&without_copies(true), &["no-backup-copy"], &["own disk"]);
+}
+
+#[test]
+fn withdrawn_site_says_what_still_runs_and_how_it_resumes() {
+    let running = json!({"count": 1, "names": ["shop"]});
+    let seen = with(ALL, "backup_store", json!({"withdrawal": {"successor": "c.2"}, "still_running": running}));
+    check(&seen, &["site-withdrawn"], &["c.2", "Pods still run in shop", "its nodes (n1", "barque site resume"]);
+    check(&with(ALL, "backup_store", json!({"withdrawal": "rehearsal"})), &["rehearsal"], &["barque site resume"]);
 }
 
 #[test]

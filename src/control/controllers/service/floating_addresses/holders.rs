@@ -5,12 +5,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use backup_model::SETTINGS;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Service;
 use network_model::floating;
 use network_model::floating::{
-    ADDRESS_CONFLICT, Candidate, NO_ELIGIBLE_NODE, Problem, RECORDS, Record, RecordStatus, choose_holder,
+    ADDRESS_CONFLICT, Candidate, NO_ELIGIBLE_NODE, Problem, RECORDS, Record, RecordStatus, WITHDRAWN, choose_holder,
 };
 use objects::{Key, Resource};
 use registry::Draft;
@@ -93,6 +94,13 @@ impl Chooser<'_> {
         let (state, address, current) = (self.state, record.spec.address, record.status.holder.as_deref());
         let mut status = record.status.clone();
         if record.spec.services.is_empty() {
+            status.assign(None, state.revision().0);
+            return Ok(status);
+        }
+        // Agents of every release give up an address that has no holder.
+        if let Some(withdrawal) = registry::backups::withdrawal(state) {
+            let message = format!("{}, so no node announces {address}: see `barque status`", withdrawal.cause());
+            status.report(Some(Problem::new(WITHDRAWN, message)));
             status.assign(None, state.revision().0);
             return Ok(status);
         }
@@ -196,7 +204,7 @@ impl Controller for AddressHolders {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        vec![RECORDS.into(), "nodes".into(), services(), endpoint_slices()]
+        vec![RECORDS.into(), "nodes".into(), services(), endpoint_slices(), SETTINGS.into()]
     }
 
     fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
@@ -208,6 +216,7 @@ impl Controller for AddressHolders {
         let addresses_of = |service: Key| keys_of(self.indexes.find(state, &Relation::AddressOf(service)));
         match key.resource.as_str() {
             RECORDS => vec![key.clone()],
+            SETTINGS => self.all_keys(state),
             "nodes" if changes(event, Machine::of) || changes_cut_off(event) => {
                 let machine = Machine::of(&event.current);
                 let may_take = |record: Arc<Record>| {

@@ -7,6 +7,7 @@ mod decide;
 
 use std::sync::Arc;
 
+use backup_model::SETTINGS;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -44,7 +45,11 @@ impl CronJobs {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let (state, now) = (self.context.store.current(), base::clock::now());
         let Some(stored) = state.get(key) else { return Ok(Requeue::Never) };
-        let cron = stored.typed::<Value>()?;
+        let mut cron = stored.typed::<Value>()?;
+        // The successor runs the same CronJobs. The object stays as it is, so that nothing has to be undone.
+        if registry::backups::has_successor(&state) {
+            Arc::make_mut(&mut cron)["spec"]["suspend"] = json!(true);
+        }
         let owned: Vec<&Arc<Stored>> = CRON_JOBS.owned(&state, stored).collect();
         let jobs: Vec<JobInfo> = owned.iter().map(|job| read_job(job)).collect::<Result<_, _>>()?;
         let Plan { mut status, create, delete, mut events, wait } = decide::plan(&cron, &jobs, now);
@@ -131,10 +136,13 @@ impl Controller for CronJobs {
     }
 
     fn resources(&self) -> Vec<Resource> {
-        vec![CRON_JOBS.resource(), CRON_JOBS.managed.into()]
+        vec![CRON_JOBS.resource(), CRON_JOBS.managed.into(), SETTINGS.into()]
     }
 
-    fn keys_for_event(&self, event: &Event, _: &State) -> Vec<Key> {
+    fn keys_for_event(&self, event: &Event, state: &State) -> Vec<Key> {
+        if event.key().resource.as_str() == SETTINGS {
+            return self.all_keys(state);
+        }
         if event.key().resource.as_str() == CRON_JOBS.owners {
             return vec![event.key().clone()];
         }

@@ -8,15 +8,17 @@ use backup_model::restore::{self, Restore};
 use backup_model::{Backup, RECORDS, Record, Recovery, Settings, Subject};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
 use objects::allocation::{POD_RANGES, POD_RANGES_IPV6};
 use objects::records::api_address;
-use objects::{Key, Object, pod_phase};
+use objects::{Key, Object, conditions, pod_phase};
 use placement::claims;
 use registry::{Error, backups, kind_of, value_of};
 use serde::Serialize;
 use serde_json::{Value, json};
 use state::{Change, State, Stored};
 
+use super::machines::Machines;
 use crate::backup_store::catalog;
 
 /// What describes the lost machines.
@@ -69,6 +71,10 @@ pub struct Plan {
     pub nodes: usize,
     /// The number of CronJobs that are suspended.
     pub cron_jobs: usize,
+    /// The unfinished Jobs that a rehearsal suspends, by namespace and name.
+    pub jobs: Vec<String>,
+    /// The settings of the lost machines, which have to be made again.
+    pub machines: Machines,
     /// What happens to each claim with a volume, by namespace and name.
     pub claims: BTreeMap<String, ClaimFate>,
 }
@@ -122,9 +128,11 @@ pub(super) fn adapt(
     }
     if request.rehearsal {
         protect_original(state, &mut edits)?;
+        plan.jobs = suspend_jobs(state, &mut edits)?;
     }
     if !request.state_only {
         plan.nodes = state.count(&"nodes".into());
+        plan.machines = Machines::of(state);
         remove_machines(state, &mut edits)?;
         for cron_job in state.list(&"cronjobs.batch".into()) {
             plan.cron_jobs += usize::from(edits.edit(cron_job, restore::suspend)?);
@@ -165,12 +173,40 @@ fn protect_original(state: &State, edits: &mut Edits) -> Result<(), Error> {
             edits.edit(stored, |object| object["spec"][policy] = json!("Retain"))?;
         }
     }
+    // A new claim could bind a volume that was available at the time of the backup.
+    for stored in state.list(&"persistentvolumes".into()) {
+        if !claims::is_local(&*stored.typed::<PersistentVolume>()?) {
+            edits.edit(stored, make_read_only)?;
+        }
+    }
     for stored in WITH_POD_SPECS.into_iter().flat_map(|resource| state.list(&resource.into())) {
         if restore::protect_inline_volumes(&mut value_of(stored)?) {
             edits.edit(stored, restore::protect_inline_volumes)?;
         }
     }
     Ok(())
+}
+
+fn make_read_only(volume: &mut Value) {
+    for kind in ["nfs", "csi"] {
+        if let Some(source) = volume["spec"].get_mut(kind).and_then(Value::as_object_mut) {
+            source.insert("readOnly".to_owned(), json!(true));
+        }
+    }
+}
+
+/// Keeps a rehearsal from repeating the Jobs that the original was running. Returns their names.
+fn suspend_jobs(state: &State, edits: &mut Edits) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    for stored in state.list(&"jobs.batch".into()) {
+        let job = value_of(stored)?;
+        let has_ended = ["Complete", "Failed"].iter().any(|end| conditions::is_true(&job["status"], end));
+        if !has_ended && job["spec"]["suspend"] != true {
+            edits.edit(stored, |job| job["spec"]["suspend"] = json!(true))?;
+            names.push(format!("{}/{}", stored.key.namespace, stored.key.name));
+        }
+    }
+    Ok(names)
 }
 
 /// The Leases of nodes stay, because the new epoch takes its time from them. They are garbage-collected later.
@@ -203,6 +239,11 @@ fn restore_claim(
     // With `--at`, the claim's backup can be much newer than the state.
     let own = record.backup_at(request.at).cloned();
     if previous.is_none() && own.is_none() && claims::bound_or_lost_volume(&claim).is_none() {
+        // A driver names a volume after the claim's uid, and would hand out the one that the original has got since.
+        if request.rehearsal && has_external_provisioner(state, &claim) {
+            edits.edit(stored, restore::hold)?;
+            return Ok(Some(ClaimFate::Lost));
+        }
         return Ok(None);
     }
     let is_kept = previous.is_none() && !request.rehearsal && !request.all_claims && is_on_server(state, &claim);
@@ -233,6 +274,11 @@ fn restore_claim(
         ..restore
     });
     Ok(Some(ClaimFate::Restored(backup)))
+}
+
+fn has_external_provisioner(state: &State, claim: &PersistentVolumeClaim) -> bool {
+    let class = claims::class_of(claim).and_then(|name| state.get(&Key::new("storageclasses.storage.k8s.io", "", name)));
+    class.and_then(|class| class.typed::<StorageClass>().ok()).is_some_and(|class| class.provisioner != claims::DRIVER)
 }
 
 /// Whether a claim's volume is independent of the machines. Drivers such as TopoLVM name a node in its affinity.

@@ -1,10 +1,11 @@
 //! The restore of a whole cluster on new machines, from its recovery file.
 
 mod adapt;
+mod machines;
 
 use std::path::Path;
 
-use backup_model::Backup;
+use backup_model::{Backup, Withdrawal};
 use consensus::Remains;
 use consensus::backup::Head;
 use futures::future::BoxFuture;
@@ -13,6 +14,7 @@ use objects::allocation::Network;
 use state::{Change, Command, Origin, RequestId, Transaction};
 
 pub use self::adapt::{ClaimFate, Plan, Request};
+pub use self::machines::{Machines, NodeSettings};
 use super::catalog::{self, Survey};
 use super::state_files::StateFiles;
 use crate::{Error, Options, folder, restore};
@@ -48,7 +50,10 @@ impl Site {
             let Some(position) = backups.iter().rposition(|backup| backup.is_as_of(*at)) else {
                 return Err(Error::Refused(match backups.first() {
                     Some(oldest) => format!("no backup is as old as --at: the oldest is of {:.0}", oldest.time),
-                    None => format!("{} has no backup of the cluster's state", recovery.store.location),
+                    None => format!(
+                        "{} has no backup of the cluster's state, or its server does not list them",
+                        recovery.store.location
+                    ),
                 }));
             };
             let read = async |backup: &Backup| {
@@ -76,6 +81,7 @@ impl Site {
                 enabled: !request.rehearsal,
                 ownership: if request.rehearsal { 0 } else { ownership },
                 superseded_by: None,
+                withdrawal: request.rehearsal.then_some(Withdrawal::Rehearsal),
                 ..registry::backups::settings(catalog).unwrap_or_default()
             };
             let (plan, changes) = adapt::adapt(&remains.state, catalog, &settings, &backups, request)

@@ -1,0 +1,71 @@
+//! What administrators had set for the lost machines. It may not suit the new ones, so a restore only reports it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Node, Taint};
+use serde::Serialize;
+use state::State;
+
+/// The labels that every agent sets.
+const AGENT_LABELS: [&str; 5] = [
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "beta.kubernetes.io/os",
+    "beta.kubernetes.io/arch",
+];
+
+/// The settings that a restore removes with the lost machines.
+#[derive(Debug, Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Machines {
+    /// The floating address of the API.
+    pub api_address: Option<IpAddr>,
+    /// The nodes that had labels or taints, by name.
+    pub nodes: BTreeMap<String, NodeSettings>,
+}
+
+/// The labels and taints of a node, as `kubectl` takes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct NodeSettings {
+    /// `KEY=VALUE`.
+    pub labels: Vec<String>,
+    /// `KEY=VALUE:EFFECT`, or `KEY:EFFECT`.
+    pub taints: Vec<String>,
+}
+
+impl Machines {
+    pub(super) fn of(state: &State) -> Self {
+        let mut nodes = BTreeMap::new();
+        for stored in state.list(&"nodes".into()) {
+            let settings = stored.typed::<Node>().map(|node| NodeSettings::of(&node)).unwrap_or_default();
+            if settings != NodeSettings::default() {
+                nodes.insert(stored.key.name.to_string(), settings);
+            }
+        }
+        Self { api_address: registry::api_address(state).map(|record| record.address), nodes }
+    }
+}
+
+impl NodeSettings {
+    fn of(node: &Node) -> Self {
+        let is_barques = |key: &str| key.contains(".barque/");
+        let labels = node.metadata.labels.iter().flatten();
+        let labels = labels.filter(|(key, _)| !is_barques(key) && !AGENT_LABELS.contains(&key.as_str()));
+        let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        // Controllers set `node.kubernetes.io/` taints by the node's condition.
+        let taints = taints.filter(|taint| !is_barques(&taint.key) && !taint.key.starts_with("node.kubernetes.io/"));
+        Self {
+            labels: labels.map(|(key, value)| format!("{key}={value}")).collect(),
+            taints: taints.map(taint_argument).collect(),
+        }
+    }
+}
+
+fn taint_argument(taint: &Taint) -> String {
+    match taint.value.as_deref() {
+        None | Some("") => format!("{}:{}", taint.key, taint.effect),
+        Some(value) => format!("{}={value}:{}", taint.key, taint.effect),
+    }
+}
