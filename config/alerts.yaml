@@ -186,7 +186,7 @@ groups:
     expr: max by (job) (barque_backup_store_superseded) == 1
     for: 5m
     labels: {severity: critical, finding: store-taken-over}
-    annotations: {summary: "{{ $labels.job }} was restored elsewhere, and makes no more backups. Shut down one of the two."}
+    annotations: {summary: "{{ $labels.job }} was restored elsewhere, and makes no more backups. `barque status` shows what still runs."}
   - alert: BarqueKeysNotSaved
     expr: max by (job) (barque_keys_saved) == 0 unless on (job) barque_backup_store_enabled == 1
     for: 1h

@@ -3,7 +3,7 @@
 #   install.sh lint     linters: clippy, rustfmt, shellcheck, ruff, mypy
 #   install.sh nextest  the test runner
 #   install.sh test     what `make test` needs besides: a Docker engine, clients, images
-#   install.sh test-full  the same, and a controller that is built with kube-rs
+#   install.sh test-full  the same, MinIO, and a controller that is built with kube-rs
 #   install.sh bench    etcd, Nomad and Kubernetes' control plane, for comparison, and a Docker engine
 #   install.sh kubernetes  a real Kubernetes, for comparison
 #   install.sh test-package  a Docker engine and what makes images of a new Debian
@@ -17,6 +17,7 @@ MYPY_VERSION=1.18.2
 KUBERNETES_VERSION=1.34.3
 NOMAD_VERSION=1.11.3
 TRAEFIK_VERSION=3.7.1
+MINIO_VERSION=2025.01.20.14.49.07
 HERE=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=config/build/install_functions.sh
 . "$HERE/../../config/build/install_functions.sh"
@@ -221,6 +222,7 @@ test_tools() {
 
 full_test_tools() {
   test_tools
+  fetch_program minio-server "$MINIO_VERSION" minio || lacking "MinIO could not be fetched; tests with it will say so"
   ( build_controller ) || lacking "the controller with kube-rs could not be built; tests with it will say so"
 }
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use backup_model::restore::{Former, Restore};
-use backup_model::{Withdrawal, Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary};
+use backup_model::{
+    Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary, Withdrawal,
+};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::Key;
 use placement::claims;

@@ -48,9 +48,11 @@ impl Credentials {
             Ok(found.pop_first().map(str::to_owned))
         };
         let (Some(access_key_id), Some(secret)) = (find(KEY_ID)?, find(SECRET)?) else {
-            return Err("it must have the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..., or be the CSV or \
+            return Err(
+                "it must have the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..., or be the CSV or \
                         JSON file of an access key"
-                .into());
+                    .into(),
+            );
         };
         Ok(Self { access_key_id, secret_access_key: Secret(secret), session_token: find(SESSION_TOKEN)?.map(Secret) })
     }

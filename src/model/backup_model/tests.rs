@@ -148,7 +148,8 @@ fn time_includes_all_of_its_last_field() {
 
 #[test]
 fn credentials_are_read_as_common_tools_write_them() {
-    let expected = Credentials { access_key_id: "id".into(), secret_access_key: Secret("s/+=".into()), session_token: None };
+    let expected =
+        Credentials { access_key_id: "id".into(), secret_access_key: Secret("s/+=".into()), session_token: None };
     for text in [
         "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=s/+=",
         "#AWS_ACCESS_KEY_ID=old\r\nexport AWS_ACCESS_KEY_ID='id'\r\n\r\nexport AWS_SECRET_ACCESS_KEY=\"s/+=\" # new\r\n",

@@ -8,8 +8,10 @@ mod faults;
 mod https;
 mod interruptions;
 mod restores;
+mod servers;
 mod setup;
 mod site;
+mod succession;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,8 +34,12 @@ struct Shop {
 
 impl Shop {
     fn start(masters: u8, nodes: u8) -> Self {
+        Self::with_server(S3Server::start().unwrap(), masters, nodes)
+    }
+
+    fn with_server(server: S3Server, masters: u8, nodes: u8) -> Self {
         let cluster = Cluster::start(Path::new(BARQUE), Shape { masters, nodes, runtime: "sim" }).unwrap();
-        let shop = Self { cluster, server: S3Server::start().unwrap() };
+        let shop = Self { cluster, server };
         let claim = json!({"metadata": {"name": "data"},
             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}}});
         let main = json!({"name": "main", "image": "any", "volumeMounts": [{"name": "data", "mountPath": "/data"}]});

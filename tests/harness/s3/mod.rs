@@ -1,4 +1,4 @@
-//! An S3 server for tests of backups: SeaweedFS on loopback, behind a proxy that injects faults.
+//! An S3 server for tests of backups: SeaweedFS or MinIO on loopback, behind a proxy that injects faults.
 
 mod proxy;
 
@@ -20,10 +20,23 @@ pub fn is_installed() -> bool {
     fetched_client("seaweedfs-4.18/bin/weed").and(testkit::precondition::restic()).is_some()
 }
 
+/// Whether MinIO is installed, which only `make test-full` does.
+pub fn has_minio() -> bool {
+    fetched_client("minio-server-2025.01.20.14.49.07/bin/minio").is_some()
+}
+
+/// The program of a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Program {
+    SeaweedFs,
+    Minio,
+}
+
 /// A running server. Dropping it deletes its data.
 pub struct S3Server {
     /// What clusters connect to.
     pub proxy: Proxy,
+    program: Program,
     process: Process,
     ports: [u16; 8],
     dir: tempfile::TempDir,
@@ -35,11 +48,32 @@ impl S3Server {
     /// # Errors
     /// When it does not start.
     pub fn start() -> Result<Self, Error> {
+        let server = Self::launch(Program::SeaweedFs)?;
+        server.await_ready().map(|()| server)
+    }
+
+    /// Starts MinIO with an empty store. With `object_lock`, its bucket retains every file for a day.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn start_minio(object_lock: bool) -> Result<Self, Error> {
+        let server = Self::launch(Program::Minio)?;
+        let header = format!("x-amz-bucket-object-lock-enabled: {object_lock}");
+        wait_blocking("MinIO", Duration::from_secs(90), || server.request("PUT", "", &["-H", &header]).map(Some))?;
+        if object_lock {
+            let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+                <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+            server.request("PUT", "?object-lock=", &["-d", rule])?;
+        }
+        Ok(server)
+    }
+
+    fn launch(program: Program) -> Result<Self, Error> {
         let dir =
             tempfile::Builder::new().prefix("barque-s3-").tempdir().map_err(Error::system("create a directory"))?;
         let ports = base::ports::for_process().map_err(|error| Error::Answer(error.to_string()))?;
-        let server = Self { proxy: Proxy::start(ports[0], ports[6])?, process: launch(dir.path(), ports)?, ports, dir };
-        server.await_ready().map(|()| server)
+        let process = launch(program, dir.path(), ports)?;
+        Ok(Self { proxy: Proxy::start(ports[0], ports[6])?, program, process, ports, dir })
     }
 
     /// Kills the server and starts it again.
@@ -48,7 +82,7 @@ impl S3Server {
     /// When it does not start.
     pub fn crash(&mut self) -> Result<(), Error> {
         self.process.kill()?;
-        self.process = launch(self.dir.path(), self.ports)?;
+        self.process = launch(self.program, self.dir.path(), self.ports)?;
         self.await_ready()
     }
 
@@ -75,18 +109,12 @@ impl S3Server {
     /// # Errors
     /// When the server refuses it.
     pub fn request(&self, method: &str, path: &str, arguments: &[&str]) -> Result<String, Error> {
+        let signature = match self.program {
+            Program::SeaweedFs => "aws:amz:us-east-1:s3",
+            Program::Minio => "aws:amz:test-region:s3",
+        };
         let mut curl = Command::new("curl");
-        curl.args([
-            "-fsS",
-            "-m",
-            "20",
-            "--aws-sigv4",
-            "aws:amz:us-east-1:s3",
-            "-u",
-            "first:first-s3-secret",
-            "-X",
-            method,
-        ]);
+        curl.args(["-fsS", "-m", "20", "--aws-sigv4", signature, "-u", "first:first-s3-secret", "-X", method]);
         run(curl
             .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
             .args(arguments)
@@ -131,9 +159,14 @@ impl Drop for S3Server {
     }
 }
 
-fn launch(dir: &Path, ports: [u16; 8]) -> Result<Process, Error> {
+fn launch(program: Program, dir: &Path, ports: [u16; 8]) -> Result<Process, Error> {
     let mut server = Command::new("bash");
-    server.args(["-c", include_str!("../../tools/s3_server.sh"), "s3_server"]).arg(dir).arg("127.0.0.1");
+    match program {
+        Program::SeaweedFs => {
+            server.args(["-c", include_str!("../../tools/s3_server.sh"), "s3_server"]).arg(dir).arg("127.0.0.1")
+        }
+        Program::Minio => server.args(["-c", include_str!("../../tools/minio_server.sh"), "minio_server"]).arg(dir),
+    };
     Process::start(server.args(ports.map(|port| port.to_string())), &dir.join("log"))
 }
 

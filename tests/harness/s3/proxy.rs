@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +22,10 @@ pub enum Behavior {
     Delay(&'static [&'static str], Duration),
     /// A conditional write replaces an object, as on a server that ignores `If-None-Match`.
     IgnoreConditions,
+    /// An upload without a signed checksum is refused, as by AWS in a bucket with Object Lock.
+    RequireChecksums,
+    /// These listings are empty, although their files can be read.
+    EmptyListings(&'static [&'static str]),
 }
 
 #[derive(Default)]
@@ -28,6 +33,8 @@ struct Shared {
     /// The behavior, and whether it has applied to a request.
     state: Mutex<(Behavior, bool)>,
     changed: Condvar,
+    writes: AtomicU64,
+    uploaded_bytes: AtomicU64,
 }
 
 /// The proxy. It runs until the process ends.
@@ -63,6 +70,16 @@ impl Proxy {
         self.shared.changed.notify_all();
     }
 
+    /// The number of requests so far that were not reads, refused ones included.
+    pub fn writes(&self) -> u64 {
+        self.shared.writes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes in the bodies of those requests.
+    pub fn uploaded_bytes(&self) -> u64 {
+        self.shared.uploaded_bytes.load(Ordering::Relaxed)
+    }
+
     /// Waits until the behavior has applied to a request.
     ///
     /// # Errors
@@ -83,7 +100,25 @@ impl Shared {
         while request.read_line(&mut head)? > 2 {}
         let (lower, mut state) = (head.to_lowercase(), self.lock());
         let length = lower.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
+        if !lower.is_empty() && !lower.starts_with("get ") {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+            self.uploaded_bytes.fetch_add(length, Ordering::Relaxed);
+        }
+        let has_checksum = lower.contains("signedheaders=content-md5") && lower.contains("\ncontent-md5:");
         match state.0 {
+            Behavior::RequireChecksums if lower.starts_with("put ") && !has_checksum => {
+                drop(state);
+                io::copy(&mut request.take(length), &mut io::sink())?;
+                write!(client, "HTTP/1.1 400 Injected\r\ncontent-length: 0\r\n\r\n")
+            }
+            Behavior::EmptyListings(words)
+                if lower.contains("list-type=2") && words.iter().all(|word| lower.contains(word)) =>
+            {
+                state.1 = true;
+                drop(state);
+                let listing = "<ListBucketResult></ListBucketResult>";
+                write!(client, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{listing}", listing.len())
+            }
             Behavior::Refuse(words, status) if words.iter().all(|word| lower.contains(word)) => {
                 state.1 = true;
                 drop(state);

@@ -32,7 +32,8 @@ pub fn machine_commands(machines: &Machines, request: &Request) -> String {
     if !request.rehearsal
         && let Some(address) = machines.api_address
     {
-        text += &format!("\nSet the API address again, if it suits this network:\n    barque api-address set {address}\n");
+        text +=
+            &format!("\nSet the API address again, if it suits this network:\n    barque api-address set {address}\n");
     }
     if !machines.nodes.is_empty() {
         text += "\nLabel and taint the nodes again when they have joined. Change the names if the new ones differ:\n";

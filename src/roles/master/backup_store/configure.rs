@@ -64,7 +64,8 @@ pub(super) async fn configure(service: &Service, wanted: Configuration) -> Resul
         withdrawal: if wanted.take_over { None } else { backups::withdrawal(&state) },
         policy: wanted.policy,
     };
-    let knows_backups = !backups::record(&state, &settings, &Subject::STATE).map_err(Status::internal)?.backups.is_empty();
+    let knows_backups =
+        !backups::record(&state, &settings, &Subject::STATE).map_err(Status::internal)?.backups.is_empty();
     let mut imported = Vec::new();
     if has_backups && !knows_backups {
         imported = read_catalog(service, &*bucket, &recovery, &settings).await?;

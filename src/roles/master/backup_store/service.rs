@@ -161,7 +161,10 @@ impl Service {
         let is_own = owner.ownership(&self.cluster, id, *ownership) == Ownership::Own;
         let withdraws = !is_own && self.must_withdraw(opened, &*bucket, &owner).await?;
         if withdraws {
-            warn!(successor = owner.cluster, "this cluster was restored elsewhere, and withdraws its floating addresses");
+            warn!(
+                successor = owner.cluster,
+                "this cluster was restored elsewhere, and withdraws its floating addresses"
+            );
         }
         let note = |now: &mut Opened| {
             match is_own {

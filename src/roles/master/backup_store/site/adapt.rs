@@ -277,7 +277,8 @@ fn restore_claim(
 }
 
 fn has_external_provisioner(state: &State, claim: &PersistentVolumeClaim) -> bool {
-    let class = claims::class_of(claim).and_then(|name| state.get(&Key::new("storageclasses.storage.k8s.io", "", name)));
+    let class =
+        claims::class_of(claim).and_then(|name| state.get(&Key::new("storageclasses.storage.k8s.io", "", name)));
     class.and_then(|class| class.typed::<StorageClass>().ok()).is_some_and(|class| class.provisioner != claims::DRIVER)
 }
 
