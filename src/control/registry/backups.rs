@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use backup_model::inheritance;
 use backup_model::restore::{Former, Restore};
 use backup_model::{
     Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary, Withdrawal,
@@ -41,14 +42,33 @@ pub fn record(state: &State, settings: &Settings, subject: &Subject) -> Result<R
 
 /// The records of all claims that have had this name.
 pub fn records_named(state: &State, namespace: &str, name: &str) -> Vec<Record> {
-    let prefix = Subject::claim(&Key::new(RECORDS, namespace, name), "").key();
-    let named = state.list_from(prefix.clone()).take_while(|stored| stored.key.name.starts_with(&*prefix.name));
-    named.filter_map(|stored| stored.decode().ok()).collect()
+    stored_named(state, &Key::new(RECORDS, namespace, name)).filter_map(|stored| stored.decode().ok()).collect()
+}
+
+/// The subject whose record has the backups of a claim: the claim itself, or a deleted one whose heir it is.
+pub fn subject_of(state: &State, claim: &Stored) -> Subject {
+    let own = Subject::claim(&claim.key, &claim.meta().uid);
+    let named: Vec<Arc<Summary>> = stored_named(state, &claim.key).map(summary).collect();
+    if named.iter().all(|one| one.subject == own) {
+        return own;
+    }
+    let typed = claim.typed::<PersistentVolumeClaim>().ok();
+    inheritance::subject_of(own, typed.as_deref().and_then(claims::bound_or_lost_volume), &named)
+}
+
+fn stored_named<'a>(state: &'a State, claim: &Key) -> impl Iterator<Item = &'a Arc<Stored>> + use<'a> {
+    let prefix = Subject::claim(claim, "").key();
+    state.list_from(prefix.clone()).take_while(move |stored| stored.key.name.starts_with(&*prefix.name))
+}
+
+/// The records in which an executor has a run.
+pub fn assigned_to(state: &State, executor: &str) -> Vec<Arc<Summary>> {
+    state.find(&RECORDS.into(), "", Term::Label(EXECUTOR_LABEL, executor)).map(summary).collect()
 }
 
 /// The names of an executor's runs.
 pub fn runs_of(state: &State, executor: &str) -> Vec<String> {
-    let assigned = state.find(&RECORDS.into(), "", Term::Label(EXECUTOR_LABEL, executor)).map(summary);
+    let assigned = assigned_to(state, executor).into_iter();
     assigned.filter_map(|one| Some(backup_model::api::run_name(&one.subject, &one.run.as_ref()?.id))).collect()
 }
 

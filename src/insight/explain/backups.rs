@@ -4,7 +4,7 @@ use backup_model::{Overview, RECORDS, Record, Settings, Subject, Summary, text};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::Key;
 use placement::claims;
-use state::{Stored, Term};
+use state::{State, Stored, Term};
 
 use crate::finding::{Cause, Finding};
 use crate::inspector::Inspector;
@@ -27,8 +27,13 @@ pub(crate) fn summary(stored: &Stored) -> Summary {
     Summary::clone(&stored.summary(|stored| stored.decode::<Record>().unwrap_or_default().into()))
 }
 
-fn of_claim(view: &Inspector<'_>, claim: &Stored) -> Option<Summary> {
-    view.state.get(&Subject::claim(&claim.key, &claim.meta().uid).key()).map(|stored| summary(stored))
+/// The backups of a claim, which it may have inherited from a deleted one of its name.
+pub(crate) fn of_claim(state: &State, claim: &Stored) -> Option<Summary> {
+    let own = Subject::claim(&claim.key, &claim.meta().uid);
+    let prefix = Subject::claim(&claim.key, "").key();
+    let named = state.list_from(prefix.clone()).take_while(|stored| stored.key.name.starts_with(&*prefix.name));
+    let inherited = named.map(|stored| summary(stored)).find(|one| one.heirs.contains(&own.uid));
+    inherited.or_else(|| state.get(&own.key()).map(|stored| summary(stored)))
 }
 
 /// Adds to the finding about a node that is down how its claims are restored elsewhere, if any has a backup.
@@ -43,7 +48,7 @@ pub(crate) fn with_node_restore(view: &Inspector<'_>, node: &str, finding: Findi
         let key = Key::new("persistentvolumeclaims", &reference.namespace?, &reference.name?);
         let claim = view.state.get(&key).filter(|_| view.may_read(&key))?;
         let is_bound = claims::bound_volume(&*claim.typed::<PersistentVolumeClaim>().ok()?) == Some(&volume.key.name);
-        of_claim(view, claim).filter(|_| is_bound)
+        of_claim(view.state, claim).filter(|_| is_bound)
     });
     let summaries: Vec<Summary> = summaries.collect();
     if summaries.iter().all(|one| one.last_backup.is_none()) {
@@ -61,7 +66,7 @@ pub(crate) fn with_node_restore(view: &Inspector<'_>, node: &str, finding: Findi
 
 /// Why pods wait for a claim that is marked for a restore. `None` also while the scheduler has the reason.
 pub(crate) fn restore_in_progress(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
-    let (name, summary) = (view.name(&stored.key), of_claim(view, stored).unwrap_or_default());
+    let (name, summary) = (view.name(&stored.key), of_claim(view.state, stored).unwrap_or_default());
     let command = format!("barque backup list pvc/{} -n {}", name.name, name.namespace);
     let Some(restore) = &summary.restore else {
         let finding = Cause::VolumeUnavailable.problem(format!("{name} waits for a restore, but none is in progress."));

@@ -1,6 +1,6 @@
 //! The copies of the claims' volumes in one state.
 
-use backup_model::{Problems, Subject};
+use backup_model::Problems;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use objects::Key;
 use placement::claims::{self, Copies, Health};
@@ -66,11 +66,10 @@ pub fn facts(state: &State) -> VolumeFacts {
         let current = replicated.as_ref().map_or(1, |copies| copies.current.len());
         facts.copies_min = Some(facts.copies_min.map_or(current, |least| least.min(current)));
         facts.replicated += usize::from(replicated.is_some());
-        let record = state.get(&Subject::claim(&claim.key, &claim.meta().uid).key());
         let list = match replicated.map(|copies| copies.health) {
             Some(Health::Degraded) => &mut facts.degraded,
             Some(Health::Unavailable) => &mut facts.unavailable,
-            None if record.is_none_or(|record| backups::summary(record).last_backup.is_none()) => {
+            None if backups::of_claim(state, claim).is_none_or(|one| one.last_backup.is_none()) => {
                 &mut facts.unprotected
             }
             _ => continue,

@@ -66,6 +66,8 @@ pub enum Request {
     ResumeSite,
     /// Requests a task for some subjects, and returns them.
     Run(Task, Selection),
+    /// Cancels the backup, drill or prune of a claim, or without one of the state. Returns the subjects and their tasks.
+    Cancel(Option<ClaimName>),
     /// Returns the [`Record`](crate::Record)s of all claims that have had this name; without one, that of the state.
     Records(Option<ClaimName>),
     /// Returns the password of a claim's repositories.
@@ -136,6 +138,9 @@ pub struct Assignment {
     pub task: Task,
     /// When it began.
     pub started: Timestamp,
+    /// The master's clock when it got the request. The node dates its backup by this, not by its own clock.
+    #[serde(default)]
+    pub now: Option<Timestamp>,
     /// The claim.
     pub claim: Subject,
     /// The name of the claim's PersistentVolume.

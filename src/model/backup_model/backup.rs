@@ -20,7 +20,8 @@ pub enum Consistency {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
-    /// When its run began, by the leader's clock. It has all that was written before.
+    /// When its snapshot was taken, or its last live file was read, by a master's clock. It has nothing that was written
+    /// later. Release 0.4.0 stored the start of the run instead.
     pub time: Timestamp,
     /// The generation of its repository.
     pub generation: u32,
@@ -34,6 +35,9 @@ pub struct Backup {
     pub bytes: u64,
     /// The bytes that it added to the store.
     pub uploaded: u64,
+    /// Whether one of its hooks had a pipe in which a failure could go unnoticed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unchecked_pipe: bool,
 }
 
 impl Backup {

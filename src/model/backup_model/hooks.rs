@@ -5,6 +5,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 
+use crate::pipes;
+
 /// Velero's default.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
 const DUMP_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
@@ -33,6 +35,9 @@ pub struct Hook {
     pub timeout: Duration,
     /// Whether the backup continues if it fails.
     pub may_fail: bool,
+    /// Whether it has a pipe in which only the failure of the last program is noticed.
+    #[serde(default)]
+    pub has_unchecked_pipe: bool,
 }
 
 impl Hook {
@@ -62,14 +67,18 @@ impl Hook {
             let pod = pod.metadata.name.as_deref().unwrap_or_default();
             format!("invalid annotation {prefix}/{name} of pod {pod}: {remedy}")
         };
-        let command = match serde_json::from_str::<Vec<String>>(text) {
+        let is_of_velero = prefix.ends_with("velero.io");
+        let mut command = match serde_json::from_str::<Vec<String>>(text) {
             Ok(words) if !words.is_empty() => words,
             _ if text.starts_with('[') && !text.starts_with("[ ") => {
                 return Err(invalid("command", "use a JSON array of strings"));
             }
-            _ if prefix.ends_with("velero.io") => vec![text.to_owned()],
+            _ if is_of_velero => vec![text.to_owned()],
             _ => ["/bin/sh", "-c", text].map(str::to_owned).into(),
         };
+        // Velero's hooks run exactly as they would there.
+        let has_unchecked_pipe =
+            if is_of_velero { pipes::has_unchecked_pipe(&command) } else { pipes::check(&mut command) };
         let timeout = read(prefix, "timeout").map_or(Some(timeout), |text| {
             let given = Duration::try_from(objects::time::parse_duration(text).ok()?).ok()?;
             Some(if given.is_zero() { timeout } else { given })
@@ -83,6 +92,7 @@ impl Hook {
             command,
             timeout: timeout.ok_or_else(|| invalid("timeout", "use a duration such as 90s or 5m"))?,
             may_fail: read(prefix, "on-error").is_some_and(|mode| mode.eq_ignore_ascii_case("continue")),
+            has_unchecked_pipe,
         }))
     }
 }

@@ -7,9 +7,11 @@ pub mod api;
 mod backup;
 pub mod credentials;
 pub mod hooks;
+pub mod inheritance;
 pub mod job;
 mod overview;
 mod ownership;
+pub mod pipes;
 mod record;
 pub mod restore;
 mod retention;
@@ -17,6 +19,7 @@ mod run;
 pub mod schedule;
 mod secret;
 mod settings;
+pub mod sharing;
 mod subject;
 pub mod text;
 
@@ -40,5 +43,7 @@ fn unserved_object(kind: &str, key: &Key, labels: Value, mut value: Value) -> Re
     Object::new(&Kind::undeclared("barque", "v1", kind, key.resource.plural(), false), &value)
 }
 
+#[cfg(test)]
+mod run_tests;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,9 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::restore::Restore;
-use crate::{Backup, Consistency, Drill, Failure, Policy, Record, Run, Settings, Subject, Task, Withdrawal, text};
+use crate::{
+    Backup, Consistency, Drill, Failure, Policy, Record, Run, Settings, Subject, Task, Withdrawal, pipes, text,
+};
 
 /// For how long a backup may be due: it waits for the other claims of its node.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(6);
@@ -40,6 +42,12 @@ pub struct Summary {
     /// Whose backups these are.
     #[serde(flatten)]
     pub subject: Subject,
+    /// The uids of the later claims that have inherited them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub heirs: Vec<String>,
+    /// The claim's volume.
+    #[serde(skip)]
+    pub volume: Option<String>,
     /// The number of backups.
     pub backups: usize,
     /// The newest one.
@@ -52,6 +60,9 @@ pub struct Summary {
     pub due: Option<Timestamp>,
     /// The tasks that wait to run at an administrator's request.
     pub requested: BTreeSet<Task>,
+    /// The tasks whose last run or request was cancelled, and when.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cancelled: BTreeMap<Task, Timestamp>,
     /// The run in progress.
     pub run: Option<Run>,
     /// The restore in progress.
@@ -73,10 +84,13 @@ impl From<Record> for Summary {
             backups: record.backups.len(),
             last_backup: record.backups.pop(),
             subject: record.subject,
+            heirs: record.heirs,
+            volume: record.volume,
             live_reason: record.live_reason,
             last_drill: record.drill,
             due: record.due,
             requested: record.requested,
+            cancelled: record.cancelled,
             run: record.run,
             restore: record.restore,
             restored: record.restored,
@@ -113,9 +127,11 @@ impl Summary {
             self.failures.iter().map(|(task, it)| format!("The {} of {subject} failed: {}.", task.name(), it.message));
         let waits = self.restore.iter().flat_map(|restore| &restore.waits_for);
         let live = self.live_reason.iter().filter(|_| self.is_live());
+        let unchecked = self.last_backup.iter().filter(|backup| backup.has_unchecked_pipe);
         failed
             .chain(waits.map(|what| format!("The restore of {subject} waits for {what}.")))
             .chain(live.map(|reason| format!("{subject} was read from live files: {reason}.")))
+            .chain(unchecked.map(|_| format!("A hook of {subject} has {}.", pipes::UNCHECKED_ADVICE)))
             .collect()
     }
 
@@ -130,13 +146,20 @@ impl Summary {
         self.deleted.is_none() && self.last_backup.as_ref().is_some_and(is_live)
     }
 
+    fn is_in_first_backup(&self) -> bool {
+        let is_running = self.run.as_ref().is_some_and(|run| run.task == Task::Backup && !run.is_cancelled);
+        self.last_backup.is_none() && !self.subject.is_state() && (is_running || self.requested.contains(&Task::Backup))
+    }
+
     fn status(&self, now: Timestamp) -> String {
         match (&self.run, self.failures.keys().next()) {
+            (Some(run), _) if run.is_cancelled => format!("{} is being cancelled", run.task.name()),
             (Some(run), _) => format!("{} {}", run.task.name(), text::progress(run.progress)),
             (_, Some(task)) => format!("{} failed", task.name()),
             _ if self.restore.is_some() => "restore waiting".into(),
             _ if self.deleted.is_some() => "claim deleted".into(),
             _ if self.is_overdue(now) => "overdue".into(),
+            _ if self.cancelled.contains_key(&Task::Backup) => "backup cancelled".into(),
             _ if self.due.is_none() => "not scheduled".into(),
             _ if self.last_backup.is_none() => "pending".into(),
             _ => "ok".into(),
@@ -168,6 +191,8 @@ pub struct StoreFacts {
     pub live: Problems,
     /// Those with backups in a damaged repository.
     pub damaged: Problems,
+    /// Those whose first backup is running or requested.
+    pub first_backups: Problems,
     /// Those that are being restored.
     pub restoring: Problems,
 }
@@ -229,6 +254,7 @@ impl Overview {
                 (one.is_overdue(now), &mut facts.overdue),
                 (one.is_live(), &mut facts.live),
                 (one.damaged, &mut facts.damaged),
+                (one.is_in_first_backup(), &mut facts.first_backups),
                 (one.restore.is_some(), &mut facts.restoring),
             ] {
                 if applies {

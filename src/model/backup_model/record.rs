@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::restore::Restore;
-use crate::{Backup, Drill, Failure, JobError, Outcome, Run, Subject, Task};
+use crate::{Backup, Drill, Failure, JobError, LEADER, Outcome, Run, Subject, Task};
 
 /// The label with the executor of a record's run.
 pub const EXECUTOR_LABEL: &str = "backup.barque/executor";
@@ -25,6 +25,12 @@ const MESSAGE_MAX: usize = 1_000;
 pub struct Record {
     /// Whose backups these are.
     pub subject: Subject,
+    /// The uids of the later claims that have [inherited](crate::inheritance) them, oldest first.
+    pub heirs: Vec<String>,
+    /// Whether the last heir has inherited through a restore that is still in progress.
+    pub has_tentative_heir: bool,
+    /// The claim's volume, by which it is recognized after `barque undelete`.
+    pub volume: Option<String>,
     /// The id of the store that has them.
     pub store: String,
     /// Labels and spec for a claim that replaces a deleted one.
@@ -39,12 +45,16 @@ pub struct Record {
     pub live_reason: Option<String>,
     /// When the next backup is due; `None` if none is scheduled.
     pub due: Option<Timestamp>,
+    /// When the first backup began, whether or not it succeeded. The store may have files since then.
+    pub first_attempt: Option<Timestamp>,
     /// When the last backup ended. The schedule continues from then, so a slow backup leaves time for other runs.
     pub completed: Option<Timestamp>,
     /// Whether a backup is due early: a claim's after its restore, and the state's after a claim's backup or restore.
     pub outdated: bool,
     /// The tasks that an administrator wants to run now.
     pub requested: BTreeSet<Task>,
+    /// The tasks that an administrator has cancelled, and when. They wait for their next regular time.
+    pub cancelled: BTreeMap<Task, Timestamp>,
     /// The run in progress.
     pub run: Option<Run>,
     /// The tasks whose last run failed.
@@ -118,11 +128,28 @@ impl Record {
         closed.filter(|generation| self.backups.iter().all(|backup| backup.generation != *generation)).collect()
     }
 
-    /// Ends the run in progress with its result.
+    /// Cancels the backup, drill or prune in progress, and the requested ones. Returns their tasks.
+    pub fn cancel(&mut self, now: Timestamp) -> BTreeSet<Task> {
+        let mut tasks = std::mem::take(&mut self.requested);
+        if let Some(run) = &mut self.run
+            && run.task != Task::Restore
+        {
+            run.is_cancelled = true;
+            tasks.insert(run.task);
+        }
+        // The leader runs no hooks, so it has nothing to clean up.
+        self.run.take_if(|run| run.is_cancelled && run.executor == LEADER);
+        self.cancelled.extend(tasks.iter().map(|task| (*task, now)));
+        tasks
+    }
+
+    /// Ends the run in progress with its result. That of a cancelled run counts neither as a success nor as a failure.
     pub fn finish(&mut self, result: Result<Outcome, JobError>, now: Timestamp) {
-        let Some(Run { task, started: time, .. }) = self.run.take() else { return };
+        let Some(Run { task, started: time, is_cancelled: false, .. }) = self.run.take() else { return };
         match (task, result) {
             (Task::Backup, Ok(Outcome::BackedUp(backup, live_reason))) if backup.snapshots().all(|id| is_id(id)) => {
+                // An older agent reports no time. The present is certain to be after all that the backup has.
+                let time = if (time..=now).contains(&backup.time) { backup.time } else { now };
                 self.backups.push(Backup { time, generation: self.generation, ..backup });
                 self.completed = Some(now);
                 self.live_reason = live_reason.map(|reason| bounded(&reason));

@@ -51,6 +51,9 @@ pub struct Run {
     pub reports: u64,
     /// How far it is.
     pub progress: Progress,
+    /// Whether an administrator has cancelled it. It has no access to the store, and stays until its node has cleaned up.
+    #[serde(default, rename = "isCancelled")]
+    pub is_cancelled: bool,
 }
 
 /// The failures of a task since its last success.
@@ -71,13 +74,16 @@ pub struct Progress {
     pub bytes: u64,
     /// The bytes in all; 0 if unknown.
     pub total: u64,
+    /// Whether the run waits for a slow hook, and meanwhile leaves its node to others.
+    #[serde(default, rename = "awaitsHook")]
+    pub awaits_hook: bool,
 }
 
 /// The result of a successful run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
-    /// A new backup, and why it is of live files. Masters set its time and its generation.
+    /// A new backup, and why it is of live files. Masters check its time, and set its generation.
     BackedUp(Backup, Option<String>),
     /// A drill has passed.
     Drilled {

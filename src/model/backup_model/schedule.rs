@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use objects::schedule::Schedule;
+use placement::claims;
 
 use crate::{Backup, JobError, LEADER, Progress, Record, Run, Settings, Task};
 
@@ -48,18 +49,19 @@ impl Timetable {
         Self::parse(now, "0 * * * *")
     }
 
-    /// By default a claim is backed up daily between 1:00 and 5:00 UTC, and that of an ephemeral volume never.
+    /// By default a claim is backed up daily between 1:00 and 5:00 UTC, and that of an ephemeral volume never. The time
+    /// follows from the namespace, so that the claims of one pod or one application are due together.
     pub fn of_claim(claim: &PersistentVolumeClaim) -> Self {
         let metadata = &claim.metadata;
         let first = later(metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(), FIRST_DELAY);
         let is_ephemeral = metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod");
-        match metadata.annotations.as_ref().and_then(|all| all.get(SCHEDULE)).map(|text| text.trim()) {
+        match annotation(claim) {
             Some(text) if text.eq_ignore_ascii_case("never") => Self::Never,
             Some(text) => Self::parse(first, text),
             None if is_ephemeral => Self::Never,
             None => {
-                let uid = metadata.uid.iter().flat_map(|uid| uid.bytes());
-                let minute = uid.fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 239);
+                let namespace = metadata.namespace.iter().flat_map(|name| name.bytes());
+                let minute = namespace.fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 239);
                 Self::parse(first, &format!("{} {} * * *", minute % 60, 1 + minute / 60))
             }
         }
@@ -74,6 +76,23 @@ impl Timetable {
         Self::Invalid(format!(
             "invalid annotation {SCHEDULE} ({reason}): use cron's format, as in \"0 * * * *\", or \"never\""
         ))
+    }
+}
+
+/// The value of a claim's annotation [`SCHEDULE`].
+pub fn annotation(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.metadata.annotations.as_ref()?.get(SCHEDULE).map(|text| text.trim())
+}
+
+/// Why a backup or a drill of all claims leaves this one out.
+pub fn omission(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let has_volume = claims::bound_or_lost_volume(claim).is_some();
+    match Timetable::of_claim(claim) {
+        Timetable::Never if annotation(claim).is_some() => Some("its schedule is `never`"),
+        Timetable::Never => Some("it is the claim of an ephemeral volume"),
+        _ if has_volume => None,
+        _ if claims::restore_of(claim).is_some() => Some("it waits for its restore"),
+        _ => Some("it has no volume yet"),
     }
 }
 
@@ -98,7 +117,7 @@ pub struct Situation<'a> {
     pub timetable: Timetable,
     /// Who has the data.
     pub holder: Holder,
-    /// Whether an executor has a run of another record.
+    /// Whether an executor is busy with the runs of other records.
     pub is_busy: &'a dyn Fn(&str) -> bool,
     /// The snapshots that restores need.
     pub pinned: BTreeSet<String>,
@@ -113,8 +132,8 @@ pub struct Situation<'a> {
 /// Revokes or starts a run, and returns the time after which to decide again.
 pub fn advance(record: &mut Record, situation: &Situation<'_>) -> Duration {
     let now = situation.now;
-    record.deleted = (situation.holder == Holder::Deleted).then(|| record.deleted.unwrap_or(now));
-    record.due = backup_due(record, situation);
+    note_deletion(record, situation);
+    record.due = backup_due(record, situation).map(|due| postponed(record, Task::Backup, situation, due));
     if situation.holder == Holder::Deleted {
         record.restore = None;
     }
@@ -147,10 +166,69 @@ pub fn advance(record: &mut Record, situation: &Situation<'_>) -> Duration {
     wait
 }
 
+/// What a claim does when the backup of another claim of its pod begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Joining {
+    /// Its backup has begun too.
+    Joined,
+    /// It belongs to the group, which has to wait for the run that it has.
+    Busy,
+    /// It is not part of the group.
+    Apart,
+}
+
+/// Begins a claim's backup together with `first`, if the same node has its data, and if it is due or has the same schedule.
+pub fn join(record: &mut Record, situation: &Situation<'_>, first: &Run, has_same_schedule: bool) -> Joining {
+    if !is_possible(record, Task::Backup, situation) || executor(Task::Backup, situation) != Ok(first.executor.as_str())
+    {
+        return Joining::Apart;
+    }
+    let is_scheduled_alike = has_same_schedule && matches!(situation.timetable, Timetable::From(..));
+    let is_due = record.requested.contains(&Task::Backup)
+        || backup_due(record, situation)
+            .is_some_and(|due| postponed(record, Task::Backup, situation, due) <= situation.now);
+    if !is_scheduled_alike && !is_due {
+        return Joining::Apart;
+    }
+    if record.run.is_some() {
+        return Joining::Busy;
+    }
+    note_deletion(record, situation);
+    start(record, Task::Backup, &first.executor, situation);
+    Joining::Joined
+}
+
 /// Whether nothing is left of a deleted claim's backups, so that its record can go.
 pub fn is_obsolete(record: &Record) -> bool {
     let is_pruned = record.prunes_since_deletion > 0 && record.expired.is_empty();
     record.deleted.is_some() && record.backups.is_empty() && record.run.is_none() && is_pruned
+}
+
+/// Records that the claim is gone, or that it has come back.
+fn note_deletion(record: &mut Record, situation: &Situation<'_>) {
+    if situation.holder == Holder::Deleted {
+        record.deleted.get_or_insert(situation.now);
+        return;
+    }
+    if record.deleted.take().is_some() {
+        record.prunes_since_deletion = 0;
+        // A deposed leader may still be deleting a repository in which the deleted claim had no backup.
+        if record.parent().is_none() {
+            record.generation += 1;
+        }
+    }
+}
+
+/// The time `due`, or after a cancellation the task's next regular time if that is later.
+fn postponed(record: &Record, task: Task, situation: &Situation<'_>, due: Timestamp) -> Timestamp {
+    let Some(&cancelled) = record.cancelled.get(&task).filter(|time| !is_ahead(**time, situation.now)) else {
+        return due;
+    };
+    let next = match (task, &situation.timetable) {
+        (Task::Backup, Timetable::From(_, schedule)) => schedule.next(cancelled, &TimeZone::UTC),
+        _ => Some(later(cancelled, DAY)),
+    };
+    next.map_or(due, |next| next.max(due))
 }
 
 fn is_possible(record: &Record, task: Task, situation: &Situation<'_>) -> bool {
@@ -212,16 +290,22 @@ fn next_attempt(record: &mut Record, task: Task, situation: &Situation<'_>) -> O
         Task::Prune if record.deleted.is_some() && record.backups.is_empty() => Some(now),
         Task::Prune if record.backups.len() >= kept(record, situation).len() + EXPIRED_MAX => Some(now),
         Task::Prune if record.generation > 1 && record.pruned.is_none() && record.backups.is_empty() => Some(now),
-        Task::Prune => record.pruned.or(record.backups.first().map(|it| it.time)).map(|time| after(time, DAY)),
+        Task::Prune => {
+            // Failed backups leave data in the store too.
+            let first = record.backups.first().map(|backup| backup.time).or(record.first_attempt);
+            record.pruned.or(first).map(|time| after(time, DAY))
+        }
     };
-    let Some(failure) = record.failures.get(&task) else { return due };
+    let Some(failure) = record.failures.get(&task) else {
+        return due.map(|due| postponed(record, task, situation, due));
+    };
     let longest = if task == Task::Restore { 600 } else { 3_600 };
     let retry = after(failure.time, SignedDuration::from_secs((5_i64 << failure.count.min(10)).min(longest)));
     if due.is_none() && retry <= now {
         record.failures.remove(&task);
         return None;
     }
-    Some(retry)
+    Some(postponed(record, task, situation, retry))
 }
 
 fn backup_due(record: &Record, situation: &Situation<'_>) -> Option<Timestamp> {
@@ -246,7 +330,11 @@ fn backup_due(record: &Record, situation: &Situation<'_>) -> Option<Timestamp> {
 
 fn start(record: &mut Record, task: Task, executor: &str, situation: &Situation<'_>) {
     record.requested.remove(&task);
-    record.outdated &= task != Task::Backup;
+    record.cancelled.remove(&task);
+    if task == Task::Backup {
+        record.outdated = false;
+        record.first_attempt.get_or_insert(situation.now);
+    }
     if task == Task::Prune {
         // They leave the catalog first, so that no restore can begin with one.
         let kept = kept(record, situation);
@@ -255,8 +343,15 @@ fn start(record: &mut Record, task: Task, executor: &str, situation: &Situation<
         record.expired.truncate(EXPIRED_LISTED_MAX);
         record.backups = kept;
     }
-    let (id, executor) = (situation.run_id.clone(), executor.to_owned());
-    record.run = Some(Run { id, task, executor, started: situation.now, reports: 0, progress: Progress::default() });
+    record.run = Some(Run {
+        id: situation.run_id.clone(),
+        task,
+        executor: executor.to_owned(),
+        started: situation.now,
+        reports: 0,
+        progress: Progress::default(),
+        is_cancelled: false,
+    });
 }
 
 /// The backups that a prune keeps.

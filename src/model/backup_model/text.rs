@@ -47,8 +47,9 @@ pub fn millis(millis: u64) -> String {
 }
 
 /// How far a run is.
-pub fn progress(Progress { bytes, total }: Progress) -> String {
+pub fn progress(Progress { bytes, total, awaits_hook }: Progress) -> String {
     match bytes.saturating_mul(100).checked_div(total) {
+        _ if awaits_hook => "waits for a hook".to_owned(),
         Some(percent) => format!("{}%", percent.min(99)),
         None if bytes == 0 => "running".to_owned(),
         None => size(bytes),

@@ -16,7 +16,7 @@ pub struct Monitor {
 
 impl Monitor {
     pub(crate) fn progress(&self) -> Progress {
-        Progress { bytes: self.bytes.load(Relaxed), total: self.total.load(Relaxed) }
+        Progress { bytes: self.bytes.load(Relaxed), total: self.total.load(Relaxed), ..Progress::default() }
     }
 
     /// A number that grows while the job is not stuck.

@@ -64,17 +64,32 @@ async fn list(options: SelectionArgs) -> Result<(), Error> {
             Err(error) => json!({"master": name, "error": error.to_string()}),
         });
     }
-    let store = backup_store::overview::fetch(&client, options.namespace.as_deref(), LIST_DEADLINE).await;
-    let mut text = table::render(&masters);
+    let namespace = options.namespace.as_deref();
+    // The masters' own backups are listed also without a quorum.
+    let fetched = backup_store::overview::try_fetch(&client, namespace, LIST_DEADLINE).await;
+    let store = fetched.as_ref().ok().and_then(Option::as_ref);
+    if let Some(namespace) = namespace
+        && fetched.is_ok()
+        && store.is_none_or(|store| store.subjects.is_empty())
+    {
+        backup_store::overview::check_namespace(&client, namespace).await?;
+    }
+    let mut sections = Vec::new();
     if let Some(store) = store {
-        text += &format!("\n{}\n{}", store.headline(), backup_store::overview::table(&store.subjects));
+        sections.push(format!("{}\n{}", store.headline(), backup_store::overview::table(&store.subjects)));
         masters.iter_mut().for_each(|master| master["store"] = json!(store));
     }
+    // Beside a store, masters that have written no file yet are no news.
+    if store.is_none() || !table::is_empty(&masters) {
+        sections.push(table::render(&masters));
+    }
+    let has_answer = masters.iter().any(|master| master["error"].is_null());
     match options.output {
         Output::Json => println!("{}", Value::Array(masters)),
-        Output::Text => print!("{text}"),
+        Output::Text => print!("{}", sections.join("\n")),
     }
-    Ok(())
+    fetched?;
+    if has_answer { Ok(()) } else { Err(Error::Backup("no master has listed its backups: see `barque status`".into())) }
 }
 
 async fn create(args: BackupCreateArgs) -> Result<(), Error> {

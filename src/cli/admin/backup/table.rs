@@ -4,6 +4,11 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
+/// Whether all masters have answered, and none has a backup.
+pub fn is_empty(masters: &[Value]) -> bool {
+    masters.iter().all(|master| master["error"].is_null() && master["backups"][0].is_null())
+}
+
 /// One line for each backup, and one for each master that has none or does not answer.
 pub fn render(masters: &[Value]) -> String {
     let mut out = String::new();

@@ -24,6 +24,8 @@ pub enum StoreCommand {
     Drill(SelectionArgs),
     /// Delete expired backups from the store now
     Prune(SelectionArgs),
+    /// Cancel the backup, drill or prune of a claim or the state; the next scheduled one runs as usual
+    Cancel(CancelArgs),
     /// Print the stored output of a claim's dump command
     Dump(DumpArgs),
 }
@@ -117,6 +119,19 @@ pub struct SelectionArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
+}
+
+/// `barque backup cancel`.
+#[derive(Debug, Args)]
+pub struct CancelArgs {
+    /// pvc/NAME, or state
+    #[arg(value_parser = parse_subject)]
+    pub subject: SubjectName,
+    /// Namespace of the claim
+    #[arg(short, long)]
+    pub namespace: Option<String>,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
 }
 
 /// `barque backup dump`.

@@ -1,6 +1,7 @@
 //! The commands for backups to a store, and for restores from it.
 
 pub(crate) mod args;
+mod cancel;
 mod connection;
 mod dump;
 mod enable;
@@ -26,6 +27,7 @@ pub async fn run(command: StoreCommand) -> Result<(), Error> {
         StoreCommand::Now(args) => runs::run(Task::Backup, args).await,
         StoreCommand::Drill(args) => runs::run(Task::Drill, args).await,
         StoreCommand::Prune(args) => runs::run(Task::Prune, args).await,
+        StoreCommand::Cancel(args) => cancel::run(args).await,
         StoreCommand::Dump(args) => dump::run(args).await,
     }
 }

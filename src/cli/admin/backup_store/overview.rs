@@ -1,19 +1,52 @@
 //! The last backup and drill of each claim, for `barque backup` and `barque status`.
 
+use std::time::Duration;
+
 use backup_model::api::STORE;
 use backup_model::{Overview, Summary};
+use base::percent::encode;
 use client::{Call, Client};
 use explain::text::{paragraph, printable};
 
-/// The store, if a master has one and can tell: the masters' own backups are listed also without a quorum.
-pub async fn fetch(client: &Client, namespace: Option<&str>, deadline: std::time::Duration) -> Option<Overview> {
-    let answer = client.json(Call::get(STORE).deadline(deadline)).await;
-    if let Some(error) = answer.as_ref().err().filter(|error| !matches!(error.code(), Some(403 | 404))) {
-        eprintln!("barque: failed to list the backups in the store: {error}");
+use crate::Error;
+
+/// The store, if a master has one and can tell.
+pub async fn fetch(client: &Client, namespace: Option<&str>, deadline: Duration) -> Option<Overview> {
+    try_fetch(client, namespace, deadline).await.unwrap_or_else(|error| {
+        eprintln!("barque: {error}");
+        None
+    })
+}
+
+/// The store; `None` if the cluster has none, or the caller may not see it.
+pub async fn try_fetch(
+    client: &Client,
+    namespace: Option<&str>,
+    deadline: Duration,
+) -> Result<Option<Overview>, Error> {
+    let failed =
+        |reason: String| Error::Backup(printable(&format!("failed to list the backups in the store: {reason}")));
+    let answer = match client.json(Call::get(STORE).deadline(deadline)).await {
+        Err(error) if matches!(error.code(), Some(403 | 404)) => return Ok(None),
+        answer => answer.map_err(|error| failed(error.to_string()))?,
+    };
+    let mut store: Option<Overview> = serde_json::from_value(answer).map_err(|error| failed(error.to_string()))?;
+    if let Some((store, namespace)) = store.as_mut().zip(namespace) {
+        store.subjects.retain(|one| one.subject.namespace == namespace);
     }
-    let mut store: Overview = serde_json::from_value(answer.ok()?).ok()?;
-    store.subjects.retain(|one| namespace.is_none_or(|namespace| namespace == one.subject.namespace));
-    Some(store)
+    Ok(store)
+}
+
+/// Fails if the namespace of `-n` does not exist.
+pub async fn check_namespace(client: &Client, namespace: &str) -> Result<(), Error> {
+    match client.get(&format!("/api/v1/namespaces/{}", encode(namespace))).await {
+        Err(error) if error.is_not_found() => {
+            Err(Error::Backup(printable(&format!("namespace {namespace} not found: check -n"))))
+        }
+        // Whoever may manage backups need not be allowed to read namespaces.
+        Err(error) if error.code() != Some(403) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// One line for each subject, and then their notes.

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use backup_model::api::{ClaimName, Request, RestoreRequest, Selection};
+use backup_model::api::{ClaimName, Request, RestoreRequest};
 use backup_model::restore::{self, Restore};
-use backup_model::schedule::Timetable;
-use backup_model::{Backup, Record, Subject, Task, text};
+use backup_model::{Backup, Record, Subject, text};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use objects::quantity::Quantity;
 use objects::{Key, Status, conditions};
@@ -17,12 +16,11 @@ use state::{State, Stored, Term};
 
 use super::configure::{configure, replace_credentials};
 use super::namespaces::Downloads;
+use super::runs;
 use super::service::{Opened, Service, refused};
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const VOLUMES: &str = "persistentvolumes";
-/// The records in one transaction.
-const RECORDS_MAX: usize = 8;
 
 pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, request: Request) -> Result<Value, Status> {
     let first_subject = |records: Vec<Record>| json!(records.first().map(|record| &record.subject));
@@ -41,7 +39,8 @@ pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, reque
             service.update(&switch).await.map(|_| Value::Null)?
         }
         Request::ResumeSite => json!(super::succession::resume(service).await?),
-        Request::Run(task, selection) => json!(request_runs(service, task, &selection).await?),
+        Request::Run(task, selection) => json!(runs::request(service, task, &selection).await?),
+        Request::Cancel(claim) => json!(runs::cancel(service, claim.as_ref()).await?),
         Request::Records(None) => json!([service.open().await?.record(&Subject::STATE)?]),
         Request::Records(Some(claim)) => {
             json!(backups::records_named(&service.open().await?.state, &claim.namespace, &claim.name))
@@ -53,43 +52,6 @@ pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, reque
     })
 }
 
-async fn request_runs(service: &Service, task: Task, selection: &Selection) -> Result<Vec<Subject>, Status> {
-    let Opened { state, settings, .. } = service.open().await?;
-    let overview = backups::overview(&state);
-    if let Some(overview) = overview.as_ref().filter(|_| !settings.is_active()) {
-        return Err(refused(format!("{} See `barque backup enable --help`", overview.headline())));
-    }
-    let is_scheduled = |stored: &&Arc<Stored>| {
-        stored.typed::<PersistentVolumeClaim>().is_ok_and(|claim| {
-            claims::bound_or_lost_volume(&claim).is_some() && !matches!(Timetable::of_claim(&claim), Timetable::Never)
-        })
-    };
-    let subjects = match selection {
-        Selection::State => vec![Subject::STATE],
-        Selection::Claim(name) => vec![find_claim(&state, name)?.0],
-        Selection::Claims(namespace) => {
-            let mut all: Vec<Subject> = match task {
-                Task::Prune => overview.into_iter().flat_map(|it| it.subjects).map(|one| one.subject).collect(),
-                _ => state
-                    .list(&CLAIMS.into())
-                    .filter(is_scheduled)
-                    .map(|it| Subject::claim(&it.key, &it.meta().uid))
-                    .collect(),
-            };
-            all.retain(|one| !one.is_state() && namespace.as_ref().is_none_or(|name| *name == one.namespace));
-            all
-        }
-    };
-    let request = |mut record: Record| {
-        record.requested.insert(task);
-        record
-    };
-    for some in subjects.chunks(RECORDS_MAX) {
-        service.update(&|opened| some.iter().map(|subject| opened.record(subject).map(request)).collect()).await?;
-    }
-    Ok(subjects)
-}
-
 fn find_claim(
     state: &State,
     ClaimName { namespace, name }: &ClaimName,
@@ -99,9 +61,7 @@ fn find_claim(
         Some(stored) if stored.meta().deleting => Err(refused(format!(
             "claim {namespace}/{name} is being deleted: wait until it is gone, or restore with --as"
         ))),
-        Some(stored) => {
-            Ok((Subject::claim(&stored.key, &stored.meta().uid), stored.typed().map_err(Status::internal)?))
-        }
+        Some(stored) => Ok((backups::subject_of(state, stored), stored.typed().map_err(Status::internal)?)),
     }
 }
 
@@ -116,6 +76,16 @@ fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>
     }
     let backup = source.backups.iter().find(|backup| backup.snapshot == wanted.snapshot && !source.subject.is_state());
     let backup = backup.ok_or_else(|| refused("the backup has expired: see `barque backup list`"))?.clone();
+    // A claim that replaces a deleted one continues its backups, unless it has some of its own.
+    if opened.state.level() >= state::level::BACKUP_RUNS
+        && source.subject != subject
+        && source.subject.claim_key() == subject.claim_key()
+        && target.backups.is_empty()
+        && target.restore.is_none()
+    {
+        source.pass_to(claim.metadata.uid.as_deref().unwrap_or_default());
+        target = Record { has_tentative_heir: true, ..source.clone() };
+    }
     let previous = target.restore.take();
     let size = wanted.size.or(previous.as_ref().and_then(|previous| previous.size));
     restore::check_target(&claim, &source.template, &backup, size).map_err(refused)?;
@@ -141,7 +111,8 @@ fn begin_restore(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>
     };
     target.restore = Some(restore);
     source.restores += 1;
-    Ok([target].into_iter().chain((source.subject != subject).then_some(source)).collect())
+    let other = (source.subject != target.subject).then_some(source);
+    Ok([target].into_iter().chain(other).collect())
 }
 
 /// Refuses to stop the pods of a claim if no node has capacity for its second volume.

@@ -64,7 +64,7 @@ async fn perform(service: &Service, backups: &Arc<Backups>, name: &str) {
         // A job may take hours, and must not keep an old state in memory.
         let opened = Opened { state: state::State::default(), ..opened };
         match (&record.run, record.backups.last()) {
-            (Some(run @ Run { task: Task::Backup, .. }), _) => back_up(service, backups, &opened, &record, run).await,
+            (Some(Run { task: Task::Backup, .. }), _) => back_up(service, backups, &opened, &record).await,
             (Some(Run { task: Task::Drill, .. }), Some(newest)) => drill(service, &opened, newest).await,
             (Some(Run { task: Task::Prune, .. }), _) => prune(&opened, &record).await,
             _ => Err("the leader cannot do this run".to_owned().into()),
@@ -82,13 +82,15 @@ async fn back_up(
     backups: &Arc<Backups>,
     opened: &Opened,
     record: &Record,
-    run: &Run,
 ) -> Result<Outcome, JobError> {
     let files = StateFiles::create(&service.scratch)?;
     backups.export(files.backup(), files.keys()).await?;
     let (source, parent) = (Data::Directory(files.0.clone()), record.parent().map(|parent| parent.snapshot.clone()));
-    let operation = Operation::Backup { source, parent, time: run.started };
-    Ok(Outcome::BackedUp(run_job(&opened.recovery, &record.subject, record.generation, operation).await?.into(), None))
+    // The export has nothing that was written later. A restore of the cluster reads this time from the snapshot.
+    let time = base::clock::now();
+    let operation = Operation::Backup { source, parent, time };
+    let output = run_job(&opened.recovery, &record.subject, record.generation, operation).await?;
+    Ok(Outcome::BackedUp(Backup { time, ..output.into() }, None))
 }
 
 /// Downloads the state, loads it, and decrypts every Secret.

@@ -3,7 +3,7 @@
 use apiserver::StoreRequest;
 use backup_model::api::{Assignment, FILE_BYTES_MAX, is_repository_file};
 use backup_model::job::Presigned;
-use backup_model::{Run, Task};
+use backup_model::{Run, Subject, Task};
 use bucket::Checksum;
 use bytes::Bytes;
 use http::Method;
@@ -16,9 +16,11 @@ use super::service::{Opened, Service, refused, store_error};
 
 /// What a node needs for its run.
 pub(super) async fn assignment(service: &Service, node: &str, run: &str) -> Result<Assignment, Status> {
+    let now = base::clock::now();
     let opened = service.open().await?;
     let record = opened.record_of_run(node, run)?;
-    let claim = opened.state.get(&record.subject.claim_key()).filter(|claim| *claim.meta().uid == *record.subject.uid);
+    let claim = opened.state.get(&record.subject.claim_key()).filter(|claim| record.is_of(&claim.meta().uid));
+    let present = claim.map(|claim| Subject::claim(&claim.key, &claim.meta().uid));
     let claim = claim.and_then(|claim| claim.typed::<PersistentVolumeClaim>().ok());
     let (Some(volume), Some(Run { task, started, .. })) =
         (claim.as_deref().and_then(claims::bound_volume), &record.run)
@@ -34,7 +36,8 @@ pub(super) async fn assignment(service: &Service, node: &str, run: &str) -> Resu
     Ok(Assignment {
         task: *task,
         started: *started,
-        claim: record.subject.clone(),
+        now: Some(now),
+        claim: present.unwrap_or_else(|| record.subject.clone()),
         volume: volume.to_owned(),
         repository: opened.recovery.key.repository(subject, generation),
         backup: backup.cloned(),

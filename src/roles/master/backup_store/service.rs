@@ -48,8 +48,16 @@ impl Opened {
         backups::record(&self.state, &self.settings, subject).map_err(Status::internal)
     }
 
-    /// The record that has the run of this name and executor.
+    /// The record that has the run of this name and executor, unless that run was cancelled.
     pub fn record_of_run(&self, executor: &str, name: &str) -> Result<Record, Status> {
+        let record = self.record_of_any_run(executor, name)?;
+        if record.run.as_ref().is_some_and(|run| run.is_cancelled) {
+            return Err(refused("the run was cancelled"));
+        }
+        Ok(record)
+    }
+
+    fn record_of_any_run(&self, executor: &str, name: &str) -> Result<Record, Status> {
         let ended = || refused("the run has ended or was revoked");
         let (subject, id) = parse_run_name(name).ok_or_else(ended)?;
         Some(self.record(&subject)?).filter(|record| record.run_of(id, executor).is_some()).ok_or_else(ended)
@@ -110,7 +118,11 @@ impl Service {
     /// Records the progress or the result of a run.
     pub(super) async fn report(&self, executor: &str, run: &str, report: Report) -> Result<(), Status> {
         let change = |opened: &mut Opened| {
-            let mut record = opened.record_of_run(executor, run)?;
+            // A node learns of a cancellation when its progress is refused, and reports once it has cleaned up.
+            let mut record = match report {
+                Report::Progress(_) => opened.record_of_run(executor, run)?,
+                Report::Finished(_) => opened.record_of_any_run(executor, run)?,
+            };
             let task = record.run.as_ref().map(|run| run.task);
             let mut other = None;
             match (&report, &mut record.run) {

@@ -3,12 +3,16 @@
 //! The post hooks are saved to disk before the first pre hook runs. So they also run after a failure, a revocation or the
 //! agent's death, and no database stays locked.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use backup_model::Subject;
 use backup_model::hooks::{Hook, Phase};
+use backup_model::pipes::{UNCHECKED_ADVICE, UNCHECKED_MARKER};
 use base::Backoff;
 use base::percent::encode;
 use bucket::job::Dump;
@@ -18,6 +22,7 @@ use k8s_openapi::api::core::v1::Pod;
 use placement::claims;
 use runtime::{ExecSpec, PodRef, Session, Source};
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -81,42 +86,33 @@ impl Hooks {
         Ok(hooks)
     }
 
-    /// Saves the post hooks for [`run_pending`], and runs the pre hooks.
-    pub async fn run_pre(&self, context: &Context, run: &str) -> Result<(), String> {
-        if !self.post.is_empty() {
-            let (folder, file) = (folder(context), file(context, run));
-            let text = serde_json::to_vec(&self.post).map_err(|error| error.to_string())?;
-            base::blocking(move || {
-                base::files::create_private_folder(&folder).and_then(|()| base::files::replace_file(&file, &text))
-            })
-            .await?;
+    /// Adds the pre and post hooks of another claim's pods. A pod with both claims runs its hooks once.
+    pub fn add(&mut self, other: Self) {
+        for (known, added) in [(&mut self.pre, other.pre), (&mut self.post, other.post)] {
+            for command in added {
+                if known.iter().all(|known| known.pod != command.pod) {
+                    known.push(command);
+                }
+            }
         }
-        for command in &self.pre {
-            command.run(context).await?;
-        }
-        Ok(())
     }
 }
 
-/// Runs all saved post hooks of a run, unless they have run, and returns the first error.
-pub(super) async fn run_pending(context: &Context, run: &str) -> Result<(), String> {
-    let (file, mut result) = (file(context, run), Ok(()));
-    let Ok(text) = fs::read(&file) else { return Ok(()) };
-    for command in serde_json::from_slice::<Vec<Command>>(&text).unwrap_or_default() {
-        // Containers outlive a restart of the engine, and keep their locks.
-        let mut backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(2));
-        while context.runtime.ping().await.is_err() {
-            backoff.wait().await;
-        }
-        result = result.and(command.run(context).await);
-    }
-    result.and(fs::remove_file(&file).map_err(|error| format!("failed to remove {}: {error}", file.display())))
-}
-
-/// Runs the post hooks that an earlier agent has saved.
-pub(super) async fn run_all_pending(context: &Context) {
+/// The groups whose post hooks an earlier agent has saved, by their namespace.
+pub(super) fn saved(context: &Context) -> BTreeMap<String, Vec<String>> {
+    let mut saved: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in fs::read_dir(folder(context)).into_iter().flatten().flatten() {
-        if let Err(error) = run_pending(context, &entry.file_name().to_string_lossy()).await {
+        let first = load(&entry.path()).unwrap_or_default().into_iter().next();
+        let namespace = first.map(|command| command.pod.namespace).unwrap_or_default();
+        saved.entry(namespace).or_default().push(entry.file_name().to_string_lossy().into_owned());
+    }
+    saved
+}
+
+/// Runs the post hooks of groups that were [`saved`].
+pub(super) async fn run_saved(context: &Context, groups: Vec<String>) {
+    for group in groups {
+        if let Err(error) = Runner::new(context, &group).run_post().await {
             tracing::warn!(error, "failed to run the post hook of an interrupted backup");
         }
     }
@@ -126,58 +122,130 @@ fn folder(context: &Context) -> PathBuf {
     context.options.dir.join("backup-hooks")
 }
 
-/// Named by the run's id, because its whole name can be too long for a file.
-fn file(context: &Context, run: &str) -> PathBuf {
-    folder(context).join(backup_model::api::parse_run_name(run).map_or(run, |(_, id)| id))
+/// `None` if there is no such file.
+fn load(file: &Path) -> Option<Vec<Command>> {
+    Some(serde_json::from_slice(&fs::read(file).ok()?).unwrap_or_default())
 }
 
-impl Command {
-    async fn run(&self, context: &Context) -> Result<(), String> {
-        match self.output(context).try_for_each(|_| std::future::ready(Ok(()))).await {
-            Err(message) if self.hook.may_fail => {
-                context.record_event(&self.pod, None, true, "BackupHookFailed", message);
+/// Runs the commands of one group of backups.
+pub(super) struct Runner<'a> {
+    context: &'a Context,
+    /// The file with the post hooks that have yet to run.
+    file: PathBuf,
+    /// The tasks that kill the commands which were given up.
+    kills: Mutex<Vec<JoinHandle<bool>>>,
+    has_unchecked_pipe: AtomicBool,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(context: &'a Context, group: &str) -> Self {
+        Self { context, file: folder(context).join(group), kills: Mutex::default(), has_unchecked_pipe: false.into() }
+    }
+
+    /// Whether a command has succeeded although a program in one of its pipes may have failed.
+    pub fn has_unchecked_pipe(&self) -> bool {
+        self.has_unchecked_pipe.load(Relaxed)
+    }
+
+    /// Saves the post hooks for [`Self::run_post`], and runs the pre hooks.
+    pub async fn run_pre(&self, hooks: &Hooks) -> Result<(), String> {
+        if !hooks.post.is_empty() {
+            let folder = folder(self.context);
+            let file = self.file.clone();
+            let text = serde_json::to_vec(&hooks.post).map_err(|error| error.to_string())?;
+            base::blocking(move || {
+                base::files::create_private_folder(&folder).and_then(|()| base::files::replace_file(&file, &text))
+            })
+            .await?;
+        }
+        for command in &hooks.pre {
+            self.run(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs all saved post hooks, unless they have run, and returns the first error.
+    pub async fn run_post(&self) -> Result<(), String> {
+        // A pre hook that was given up must not take a lock after the post hook has run.
+        let kills = std::mem::take(&mut *self.kills.lock().unwrap_or_else(PoisonError::into_inner));
+        futures::future::join_all(kills).await;
+        let Some(commands) = load(&self.file) else { return Ok(()) };
+        let mut result = Ok(());
+        for command in commands {
+            // Containers outlive a restart of the engine, and keep their locks.
+            let mut backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(2));
+            while self.context.runtime.ping().await.is_err() {
+                backoff.wait().await;
+            }
+            result = result.and(self.run(&command).await);
+        }
+        let removed = fs::remove_file(&self.file);
+        result.and(removed.map_err(|error| format!("failed to remove {}: {error}", self.file.display())))
+    }
+
+    async fn run(&self, command: &Command) -> Result<(), String> {
+        match self.output(command).try_for_each(|_| std::future::ready(Ok(()))).await {
+            Err(message) if command.hook.may_fail => {
+                self.context.record_event(&command.pod, None, true, "BackupHookFailed", message);
                 Ok(())
             }
             result => result,
         }
     }
 
-    /// Runs the command. Its standard output ends with an error unless it exits with 0 in time.
-    pub fn output<'a>(&'a self, context: &'a Context) -> Dump<'a> {
-        let process = Process { session: None, errors: Vec::new(), started: Instant::now() };
+    /// After a command has succeeded: tells the user if that does not cover all programs of its pipes.
+    fn warn_of_unchecked_pipe(&self, command: &Command, errors: &[u8]) {
+        let is_unchecked =
+            command.hook.has_unchecked_pipe || String::from_utf8_lossy(errors).contains(UNCHECKED_MARKER);
+        if is_unchecked && !command.hook.may_fail {
+            self.has_unchecked_pipe.store(true, Relaxed);
+            let message = format!("{} has {UNCHECKED_ADVICE}", command.hook.annotation);
+            self.context.record_event(&command.pod, None, true, "BackupHookUnchecked", message);
+        }
+    }
+
+    /// Runs a command. Its standard output ends with an error unless it exits with 0 in time.
+    pub fn output<'b>(&'b self, command: &'b Command) -> Dump<'b> {
+        let runner: &'b Runner<'b> = self;
+        let context = runner.context;
+        let process = Process { session: None, errors: Vec::new(), started: Instant::now(), kills: &runner.kills };
         let pieces = futures::stream::try_unfold(process, move |mut process| async move {
-            let left = self.hook.timeout.saturating_sub(process.started.elapsed());
-            let reason = match tokio::time::timeout(left, process.next(context, self)).await {
+            let left = command.hook.timeout.saturating_sub(process.started.elapsed());
+            let reason = match tokio::time::timeout(left, process.next(context, command)).await {
                 Ok(Ok(Ok(bytes))) if !left.is_zero() => return Ok(Some((bytes, process))),
-                Ok(Ok(Err(0))) => return Ok(None),
+                Ok(Ok(Err(0))) => {
+                    runner.warn_of_unchecked_pipe(command, &process.errors);
+                    return Ok(None);
+                }
                 Ok(Ok(Err(code))) => format!("exited with {code}"),
                 Ok(Err(error)) => format!("could not run: {error}"),
-                _ => format!("timed out after {:?}", self.hook.timeout),
+                _ => format!("timed out after {:?}", command.hook.timeout),
             };
             if let Some(session) = process.session.take() {
                 // It must not take a lock after the post hook has run. It may have exited already.
                 let _ = session.control.kill().await;
             }
-            let errors = match context.pod_with_files(&self.pod.uid) {
+            let errors = match context.pod_with_files(&command.pod.uid) {
                 Some(pod) => context.redact(&pod, String::from_utf8_lossy(&process.errors).trim()).await,
                 None => String::new(),
             };
             let errors: String = errors.chars().take(MESSAGE_CHARS_MAX).collect();
             let separator = if errors.is_empty() { "" } else { ": " };
-            Err(format!("{} of pod {} {reason}{separator}{errors}", self.hook.annotation, self.pod.name))
+            Err(format!("{} of pod {} {reason}{separator}{errors}", command.hook.annotation, command.pod.name))
         });
         pieces.boxed()
     }
 }
 
 /// A command's process. It is killed when this is dropped: a dump that nobody reads would keep its transaction open.
-struct Process {
+struct Process<'a> {
     session: Option<Session>,
     errors: Vec<u8>,
     started: Instant,
+    kills: &'a Mutex<Vec<JoinHandle<bool>>>,
 }
 
-impl Process {
+impl Process<'_> {
     /// The next piece of standard output, or the exit code.
     async fn next(&mut self, context: &Context, command: &Command) -> runtime::Result<Result<Bytes, i32>> {
         let session = match &mut self.session {
@@ -199,12 +267,13 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for Process<'_> {
     fn drop(&mut self) {
         if let (Some(Session { control, .. }), Ok(runtime)) =
             (self.session.take(), tokio::runtime::Handle::try_current())
         {
-            runtime.spawn(async move { control.kill().await.is_ok() });
+            let kill = runtime.spawn(async move { control.kill().await.is_ok() });
+            self.kills.lock().unwrap_or_else(PoisonError::into_inner).push(kill);
         }
     }
 }

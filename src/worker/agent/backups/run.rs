@@ -1,5 +1,6 @@
-//! One run, as masters see it: its assignment, its progress and its result.
+//! One run or one group of backups, as masters see them: their assignments, their progress and their results.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use backup_model::api::{Assignment, RUNS, Report};
@@ -10,53 +11,128 @@ use client::Call;
 use http::Method;
 use pods::events::{AgentEvent, Involved};
 use serde_json::json;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, OwnedMutexGuard, watch};
+use tokio::time::Instant;
+use volumes::Scratch;
 
-use super::hooks;
+use super::backup::Group;
+use super::hooks::Runner;
 use super::tasks::Work;
+use super::turns::{Places, Turn};
 use crate::context::Context;
 
 /// A master asks the store before it answers.
 const ASSIGNMENT_DEADLINE: Duration = Duration::from_secs(35);
 
-/// Does a run until it has ended or is revoked, and returns its name.
-pub(super) async fn perform(context: &Context, name: String, permits: &Semaphore) -> String {
-    let (path, progress) = (format!("{RUNS}?run={name}"), watch::Sender::default());
-    let (mut scratch, mut assignment) = (None, None);
-    let work = async {
-        let _permit = permits.acquire().await;
-        let assignment = assignment.insert(fetch(context, &path).await?);
-        let scratch = scratch.insert(context.volumes.scratch()?);
-        Box::pin(Work { context, name: &name, assignment, scratch, progress: &progress }.run()).await
-    };
-    let result = tokio::select! {
-        result = work => Some(result),
-        () = report_progress(context, &path, &progress) => None,
-    };
-    // The run has failed or was revoked if any are left, and that is the error to report.
-    if let Err(error) = hooks::run_pending(context, &name).await {
-        tracing::warn!(run = name, error, "failed to run a post-backup hook");
+/// The failure of the other backups of a group when one of them is revoked.
+const REVOKED: &str = "it was stopped with the backup of another claim of its pod, and is tried again";
+
+/// One run of a group.
+struct Run {
+    name: String,
+    /// The path of its requests to masters.
+    path: String,
+    progress: watch::Sender<Progress>,
+}
+
+/// What a group has acquired. It outlasts the work, which a revocation drops.
+#[derive(Default)]
+struct Acquired {
+    /// In the order of the runs, as are the scratch directories.
+    assignments: Vec<Assignment>,
+    scratches: Vec<Scratch>,
+    namespace: Option<OwnedMutexGuard<()>>,
+}
+
+type Results = Vec<Result<Outcome, JobError>>;
+
+/// Does the runs of a group until they have ended or one is revoked, and returns the group's name.
+pub(super) async fn perform(context: &Context, places: &Places, group: String, names: Vec<String>) -> String {
+    let mut runs = Vec::new();
+    for name in names {
+        runs.push(Run { path: format!("{RUNS}?run={name}"), name, progress: watch::Sender::default() });
     }
-    let cleanup = async {
-        if let Some((scratch, assignment)) = scratch.zip(assignment.as_ref()) {
-            context.volumes.end_run(scratch, (assignment.task == Task::Backup).then_some(&assignment.volume)).await;
-        }
-    };
-    if let Some(result) = result {
-        assignment.iter().for_each(|assignment| record_event(context, assignment, &result));
-        let report = Report::Finished(result);
-        let mut backoff = Backoff::doubling(Duration::from_millis(200), REPORT_INTERVAL);
-        let reporting = async {
-            while send(context, &path, &report).await.is_err_and(|error| error.code() != Some(409)) {
-                backoff.wait().await;
-            }
+    let turn = Turn::new(places);
+    let runner = Runner::new(context, &group);
+    let revoked = Notify::new();
+    let mut acquired = Acquired::default();
+    let work_and_post_hooks = async {
+        let results = tokio::select! {
+            results = Box::pin(work(context, &runs, places, &turn, &runner, &mut acquired)) => Some(results),
+            () = revoked.notified() => None,
         };
-        // A snapshot must not wait for a master.
-        futures::future::join(reporting, cleanup).await;
-    } else {
-        cleanup.await;
+        turn.leave_place();
+        // The group has failed or was revoked if any are left, and that is the error to report.
+        if acquired.namespace.is_some()
+            && let Err(error) = turn.wait_for_hook(runner.run_post()).await
+        {
+            tracing::warn!(group, error, "failed to run a post-backup hook");
+        }
+        results
+    };
+    let results = tokio::select! {
+        results = Box::pin(work_and_post_hooks) => results,
+        never = report_progress(context, &runs, &turn, &revoked) => match never {},
+    };
+    let Acquired { assignments, scratches, namespace } = acquired;
+    drop(namespace);
+    let is_revoked = results.is_none();
+    let results = match results {
+        Some(Ok(results)) => results,
+        Some(Err(error)) => vec![Err(error); runs.len()],
+        None => vec![Err(JobError::from(REVOKED.to_owned())); runs.len()],
+    };
+    if !is_revoked {
+        for (assignment, result) in assignments.iter().zip(&results) {
+            record_event(context, assignment, result);
+        }
     }
-    name
+    // A snapshot must not wait for a master.
+    let cleanup = remove_scratches(context, scratches, &assignments);
+    futures::future::join(Box::pin(report_results(context, &runs, results)), Box::pin(cleanup)).await;
+    group
+}
+
+async fn work(
+    context: &Context,
+    runs: &[Run],
+    places: &Places,
+    turn: &Turn<'_>,
+    runner: &Runner<'_>,
+    acquired: &mut Acquired,
+) -> Result<Results, JobError> {
+    let asked = Instant::now();
+    for run in runs {
+        acquired.assignments.push(fetch(context, &run.path).await?);
+    }
+    let Some(first) = acquired.assignments.first() else { return Ok(Vec::new()) };
+    if first.task == Task::Backup {
+        acquired.namespace = Some(turn.wait_for_hook(places.lock_namespace(&first.claim.namespace)).await);
+    } else if first.task != Task::Drill {
+        turn.allow_reserve();
+    }
+    turn.take_place().await;
+    for _ in runs {
+        acquired.scratches.push(context.volumes.scratch()?);
+    }
+    let mut works = Vec::new();
+    for ((run, assignment), scratch) in runs.iter().zip(&acquired.assignments).zip(&acquired.scratches) {
+        works.push(Work { context, name: &run.name, assignment, scratch, progress: &run.progress });
+    }
+    if first.task == Task::Backup {
+        return Box::pin(Group { turn, runner, asked }.back_up(&works)).await;
+    }
+    let mut results = Vec::new();
+    for work in &works {
+        results.push(Box::pin(work.run()).await);
+    }
+    Ok(results)
+}
+
+async fn remove_scratches(context: &Context, scratches: Vec<Scratch>, assignments: &[Assignment]) {
+    for (scratch, assignment) in scratches.into_iter().zip(assignments) {
+        context.volumes.end_run(scratch, (assignment.task == Task::Backup).then_some(&assignment.volume)).await;
+    }
 }
 
 async fn fetch(context: &Context, path: &str) -> Result<Assignment, String> {
@@ -69,15 +145,32 @@ async fn fetch(context: &Context, path: &str) -> Result<Assignment, String> {
     }
 }
 
-/// Returns when the run is revoked.
-async fn report_progress(context: &Context, path: &str, progress: &watch::Sender<Progress>) {
+/// Notifies `revoked` when a master refuses a report.
+async fn report_progress(context: &Context, runs: &[Run], turn: &Turn<'_>, revoked: &Notify) -> Infallible {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
-        let report = Report::Progress(*progress.borrow());
-        if send(context, path, &report).await.is_err_and(|error| error.code() == Some(409)) {
-            return;
+        for run in runs {
+            let progress = Progress { awaits_hook: turn.awaits_hook(), ..*run.progress.borrow() };
+            if send(context, &run.path, &Report::Progress(progress)).await.is_err_and(|error| is_refusal(&error)) {
+                revoked.notify_one();
+            }
         }
     }
+}
+
+/// Also after a revocation: a cancelled run ends with this report.
+async fn report_results(context: &Context, runs: &[Run], results: Results) {
+    for (run, result) in runs.iter().zip(results) {
+        let report = Report::Finished(result);
+        let mut backoff = Backoff::doubling(Duration::from_millis(200), REPORT_INTERVAL);
+        while send(context, &run.path, &report).await.is_err_and(|error| !is_refusal(&error)) {
+            backoff.wait().await;
+        }
+    }
+}
+
+fn is_refusal(error: &client::Error) -> bool {
+    error.code() == Some(409)
 }
 
 async fn send(context: &Context, path: &str, report: &Report) -> Result<(), client::Error> {

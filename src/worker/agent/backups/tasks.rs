@@ -1,4 +1,4 @@
-//! The steps of a backup, a drill and a restore on a node.
+//! The steps of a drill and a restore on a node, and the child process that every run uses.
 
 use backup_model::api::Assignment;
 use backup_model::job::{Access, Data, Job, Operation, Output};
@@ -8,7 +8,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use volumes::{BackupVolume, Scratch};
 
-use super::hooks::{self, Hooks};
 use crate::context::Context;
 
 /// The work of one run.
@@ -21,10 +20,9 @@ pub(super) struct Work<'a> {
 }
 
 impl Work<'_> {
-    pub async fn run(self) -> Result<Outcome, JobError> {
-        let volume = &mut BackupVolume::find(&self.context.volumes, &self.assignment.volume, self.scratch).await?;
+    pub async fn run(&self) -> Result<Outcome, JobError> {
+        let volume = &BackupVolume::find(&self.context.volumes, &self.assignment.volume, self.scratch).await?;
         match (self.assignment.task, &self.assignment.backup) {
-            (Task::Backup, parent) => Box::pin(self.back_up(volume, parent.as_ref())).await,
             (Task::Drill, Some(backup)) => self.drill(volume, backup).await,
             (Task::Restore, Some(backup)) => {
                 if let Some(target) = volume.stage(backup.bytes).await? {
@@ -35,47 +33,6 @@ impl Work<'_> {
             }
             _ => Err("a node cannot do this run".to_owned().into()),
         }
-    }
-
-    async fn back_up(&self, volume: &mut BackupVolume<'_>, parent: Option<&Backup>) -> Result<Outcome, JobError> {
-        let hooks = Hooks::of(self.context, &self.assignment.claim).await?;
-        let operation = |source| Operation::Backup {
-            source,
-            parent: parent.map(|it| it.snapshot.clone()),
-            time: self.assignment.started,
-        };
-        // Before the pre hooks, whose locks could block it.
-        let dump = match &hooks.dump {
-            Some(command) => Some(self.job(operation(Data::Dump), Some(command.output(self.context))).await?),
-            None => None,
-        };
-        hooks.run_pre(self.context, self.name).await?;
-        let has_snapshot = volume.freeze().await?;
-        let read = async {
-            if has_snapshot {
-                hooks::run_pending(self.context, self.name).await?;
-            }
-            let source = volume.source(&hooks.pods).await?;
-            let output = tokio::select! {
-                result = self.job(operation(source.clone()), None) => result,
-                reason = volume.until_blocking(&source) => Err(reason.into()),
-            };
-            output.map(|output| (output, source))
-        };
-        let result = tokio::select! {
-            result = Box::pin(read) => result,
-            reason = self.scratch.until_disk_full(), if has_snapshot => Err(reason.into()),
-        };
-        // It explains errors of the mount and of reads.
-        volume.check_snapshot().await?;
-        let (output, source) = result?;
-        let (consistency, live_reason) = volume.consistency(&hooks.pods, &source).await?;
-        let mut backup = Backup { consistency, ..output.into() };
-        hooks::run_pending(self.context, self.name).await?;
-        if let Some(dump) = dump {
-            (backup.dump, backup.uploaded) = (Some(dump.snapshot), backup.uploaded + dump.uploaded);
-        }
-        Ok(Outcome::BackedUp(backup, live_reason))
     }
 
     async fn drill(&self, volume: &BackupVolume<'_>, backup: &Backup) -> Result<Outcome, JobError> {
@@ -95,7 +52,7 @@ impl Work<'_> {
         }
     }
 
-    async fn job(&self, operation: Operation, dump: Option<Dump<'_>>) -> Result<Output, JobError> {
+    pub async fn job(&self, operation: Operation, dump: Option<Dump<'_>>) -> Result<Output, JobError> {
         let options = &self.context.options;
         let identity = options.certificates.as_ref().zip(options.trust.as_ref());
         let (certificates, trust) = identity.ok_or_else(|| "the agent has no client certificate".to_owned())?;

@@ -3,7 +3,8 @@
 
 use super::annotations;
 use super::status::{
-    NodeFacts, NodeProblems, acknowledged_until, extended_resource_changes, is_marked_unreachable, rollback_message,
+    NodeFacts, NodeProblems, VERSION, acknowledged_until, extended_resource_changes, is_marked_unreachable,
+    rollback_message,
 };
 use crate::context::Context;
 use crate::data_folder::STOP;
@@ -141,6 +142,9 @@ pub(crate) async fn keep_registered(
         wanted.extend(ports.borrow_and_update().clone());
         wanted.extend(probes.borrow_and_update().clone());
         wanted.insert(placement::claims::replicas::DRBD, drbd.borrow_and_update().clone());
+        if !facts.options.hollow {
+            wanted.insert(backup_model::sharing::AGENT_ANNOTATION, Some(VERSION.to_owned()));
+        }
         wanted.insert(DEFAULT_HANDLER_PODS, default_handler_pods(&context));
         if let Some(node) = seen.as_deref()
             && let Err(error) = Box::pin(annotations::update(&context.client, &facts.options.node, node, &wanted)).await

@@ -97,8 +97,8 @@ pub async fn record_of(
     name: &ClaimName,
     claim: &PersistentVolumeClaim,
 ) -> Result<Record, Error> {
-    let mut records = connection.records(name).await?.into_iter();
-    Ok(records.find(|record| claim.metadata.uid.as_ref() == Some(&record.subject.uid)).unwrap_or_default())
+    let records = connection.records(name).await?;
+    Ok(Record::of_claim(&records, claim.metadata.uid.as_deref().unwrap_or_default()).cloned().unwrap_or_default())
 }
 
 fn creation(ClaimName { namespace, name }: &ClaimName, source: &Record, size: Option<i64>) -> Step {

@@ -54,7 +54,7 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
             continue;
         }
         let records = connection.records(&connection.claim(Some(name), claim)).await?;
-        let record = records.iter().find(|record| record.subject.uid == step.uid);
+        let record = backup_model::Record::of_claim(&records, &step.uid);
         match record.and_then(|record| Some((record, record.backup_at(args.at)?))) {
             Some((record, backup)) => {
                 restore::hold(&mut step.manifest);

@@ -337,6 +337,16 @@ fn overdue_backup_in_the_store_names_its_claims() {
 }
 
 #[test]
+fn claim_in_its_first_backup_is_not_told_to_enable_backups() {
+    let claim = json!({"count": 1, "names": ["shop/data"]});
+    let seen = observed(|views| {
+        set(views, ALL, "volumes.unprotected", &claim);
+        set(views, ALL, "backup_store", &json!({"enabled": true, "first_backups": claim}));
+    });
+    check(&seen, &["volume-unprotected"], &["The first backup of shop/data is running"]);
+}
+
+#[test]
 fn volumes_that_lack_copies_name_their_claims() {
     check(&with(ALL, "volumes", json!({"replicated": 1, "copies_min": 2})), &[], &[]);
     for code in ["volume-unavailable", "volume-degraded", "volume-unprotected"] {

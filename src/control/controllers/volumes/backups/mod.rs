@@ -1,6 +1,7 @@
 //! Assigns backups, drills, prunes and restores to nodes and to the leader, by the rules of [`backup_model::schedule`].
 //! It only changes records: agents and the leading master do the work.
 
+mod groups;
 mod restores;
 
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use backup_model::hooks::Hook;
 use backup_model::schedule::{self, Holder, Situation, Timetable};
-use backup_model::{LEADER, RECORDS, Record, SETTINGS, Settings, Subject, restore};
+use backup_model::{LEADER, RECORDS, Record, SETTINGS, Settings, Subject, Task};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -19,6 +20,7 @@ use registry::{Draft, backups};
 use state::{Event, State, Stored};
 use tokio::time::Instant;
 
+use self::groups::Group;
 use self::restores::is_ready;
 use super::{CLAIMS, VOLUMES};
 use crate::framework::indexes::Indexes;
@@ -28,6 +30,8 @@ use crate::{Context, Error};
 
 /// How often a restore is checked while it waits for pods or nodes, which this controller does not watch.
 const RESTORE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a backup is tried again that waits for another claim of its pod.
+const GROUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The controller. Its keys are those of records.
 pub(crate) struct Backups {
@@ -53,14 +57,14 @@ impl Backups {
         let Some(settings) = backups::settings(&state) else { return Ok(Requeue::Never) };
         let (stored, mut draft) = (state.get(key), Draft::new());
         let mut record = backups::record(&state, &settings, &subject)?;
-        let claim = state.get(&subject.claim_key()).filter(|claim| *claim.meta().uid == *subject.uid);
+        let claim = state.get(&subject.claim_key()).filter(|claim| backups::subject_of(&state, claim) == subject);
         let (timetable, holder) = match claim {
             _ if subject.is_state() => (Timetable::of_state(now), Holder::Executor(LEADER.to_owned())),
             None => (Timetable::Never, Holder::Deleted),
             Some(stored) => {
                 let claim = stored.typed::<PersistentVolumeClaim>()?;
                 let pods = self.indexes.find(&state, &Relation::UsesClaim(stored.key.clone()));
-                record.template = restore::template(&claim);
+                record.note_claim(&claim, state.level() >= state::level::BACKUP_RUNS);
                 restores::advance(&state, stored, &pods, &mut record, &mut draft)?;
                 (Timetable::of_claim(&claim), holder(&state, &claim, &pods, &record)?)
             }
@@ -70,19 +74,27 @@ impl Backups {
         }
         let readers = backups::restoring_from(&state, &subject);
         let silence = self.silence(key, &record);
+        let run_id = base::random::suffix(16);
         let wait = schedule::advance(
             &mut record,
             &Situation {
                 settings: &settings,
                 timetable,
                 holder,
-                is_busy: &|executor| !backups::runs_of(&state, executor).is_empty(),
+                is_busy: &|executor| groups::is_busy(&state, executor, &subject.namespace),
                 pinned: readers.iter().filter_map(|it| Some(it.restore.as_ref()?.backup.snapshot.clone())).collect(),
                 silence,
-                run_id: base::random::suffix(16),
+                run_id: run_id.clone(),
                 now,
             },
         );
+        let begun = record.run.as_ref().filter(|run| run.id == run_id && run.task == Task::Backup);
+        if let Some((claim, first)) = claim.zip(begun) {
+            let group = Group { state: &state, indexes: &self.indexes, settings: &settings, claim, first };
+            if !group.begin(&mut draft, |claim, pods, record| self::holder(&state, claim, pods, record))? {
+                return Ok(Requeue::After(GROUP_INTERVAL));
+            }
+        }
         match stored {
             Some(stored) if schedule::is_obsolete(&record) => draft.forget(stored),
             Some(stored) if stored.decode::<Record>()? == record => draft.require_unchanged(stored),
@@ -113,7 +125,8 @@ fn holder(
     pods: &[&Arc<Stored>],
     record: &Record,
 ) -> Result<Holder, Error> {
-    let restored = record.restore.as_ref().map(|restore| claims::restored_volume(&record.subject.uid, &restore.id));
+    let uid = claim.metadata.uid.as_deref().unwrap_or_default();
+    let restored = record.restore.as_ref().map(|restore| claims::restored_volume(uid, &restore.id));
     let name = claims::bound_or_lost_volume(claim).filter(|name| restored.as_ref().is_none_or(|it| it == name));
     let Some(name) = name else { return Ok(Holder::Empty) };
     let Some(volume) = state.get(&Key::new(VOLUMES, "", name)) else {
@@ -146,8 +159,11 @@ fn holder(
     })
 }
 
-fn record_key(claim: &Arc<Stored>) -> Key {
-    Subject::claim(&claim.key, &claim.meta().uid).key()
+/// The record with a claim's uid, and the one that it has inherited.
+fn record_keys(state: &State, claim: &Stored) -> Vec<Key> {
+    let mut keys = vec![Subject::claim(&claim.key, &claim.meta().uid).key(), backups::subject_of(state, claim).key()];
+    keys.dedup();
+    keys
 }
 
 impl Controller for Backups {
@@ -163,7 +179,7 @@ impl Controller for Backups {
         if state.get(&Settings::key()).is_none() {
             return Vec::new();
         }
-        let claims = state.list(&CLAIMS.into()).map(record_key);
+        let claims = state.list(&CLAIMS.into()).flat_map(|claim| record_keys(state, claim));
         [Subject::STATE.key()].into_iter().chain(keys_of(state.list(&RECORDS.into()))).chain(claims).collect()
     }
 
@@ -171,11 +187,18 @@ impl Controller for Backups {
         match event.key().resource.as_str() {
             _ if state.get(&Settings::key()).is_none() => Vec::new(),
             SETTINGS => self.all_keys(state),
-            RECORDS => vec![event.key().clone()],
-            CLAIMS => vec![record_key(&event.current)],
+            RECORDS => {
+                // The claim may have changed to this record, or from it.
+                let claim = state.get(&Subject::from_id(&event.key().name).claim_key());
+                let mut keys = claim.map(|claim| record_keys(state, claim)).unwrap_or_default();
+                keys.retain(|key| key != event.key());
+                keys.push(event.key().clone());
+                keys
+            }
+            CLAIMS => record_keys(state, &event.current),
             _ => {
                 let claim = event.current.typed::<PersistentVolume>().ok().and_then(|volume| reserved_for(&volume));
-                claim.and_then(|claim| state.get(&claim)).map(record_key).into_iter().collect()
+                claim.and_then(|claim| state.get(&claim)).map(|claim| record_keys(state, claim)).unwrap_or_default()
             }
         }
     }

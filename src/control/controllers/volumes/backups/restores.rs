@@ -83,6 +83,7 @@ pub(super) fn advance(
                 claims::end_restore(claim);
             })?;
             record.restore = None;
+            record.withdraw_tentative_heir();
         }
     }
     Ok(())

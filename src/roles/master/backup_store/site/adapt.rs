@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backup_model::restore::{self, Restore};
-use backup_model::{Backup, RECORDS, Record, Recovery, Settings, Subject};
+use backup_model::{Backup, RECORDS, Record, Recovery, Settings};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -140,7 +140,7 @@ pub(super) fn adapt(
         let snapshots: BTreeSet<String> =
             records.values().flat_map(|record| &record.backups).map(|it| it.snapshot.clone()).collect();
         for claim in state.list(&"persistentvolumeclaims".into()) {
-            let subject = Subject::claim(&claim.key, &claim.meta().uid);
+            let subject = backups::subject_of(state, claim);
             let record = records.entry(subject.clone()).or_insert_with(|| Record::new(subject, &settings.id));
             // No backup runs during a restore. So one that the state does not know shows that the restore has ended.
             let known = backups::record(state, settings, &record.subject)?.backups;

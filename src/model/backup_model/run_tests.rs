@@ -1,0 +1,159 @@
+//! Tests of how runs begin and end: their times, their cancellation, their groups, and the heirs of their records.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use crate::inheritance::subject_of;
+use crate::schedule::{Holder, Joining, SCHEDULE, Situation, Timetable, advance, join};
+use crate::{Backup, Outcome, Record, Settings, Subject, Summary, Task};
+
+const DAY: i64 = 1_440;
+
+/// Minutes after the creation of the claims, at noon.
+fn at(minutes: i64) -> Timestamp {
+    "2026-12-01T12:00:00Z".parse::<Timestamp>().unwrap() + SignedDuration::from_mins(minutes)
+}
+
+fn record(uid: &str) -> Record {
+    Record::new(Subject::from_id(&format!("shop_data_{uid}")), "")
+}
+
+fn situation<'a>(settings: &'a Settings, uid: &str, schedule: Option<&str>, minute: i64) -> Situation<'a> {
+    let annotations: Value = schedule.into_iter().map(|text| (SCHEDULE, text)).collect();
+    let metadata = json!({"namespace": "shop", "uid": uid, "creationTimestamp": at(0), "annotations": annotations});
+    Situation {
+        settings,
+        timetable: Timetable::of_claim(&views::from_value(json!({"metadata": metadata})).unwrap()),
+        holder: Holder::Executor("node".into()),
+        is_busy: &|_| false,
+        pinned: BTreeSet::new(),
+        silence: Duration::ZERO,
+        run_id: minute.to_string(),
+        now: at(minute),
+    }
+}
+
+fn settings() -> Settings {
+    let mut settings = Settings { enabled: true, ..Settings::default() };
+    settings.policy.drill_days = 0;
+    settings
+}
+
+/// Returns the task that runs afterwards.
+fn decide(record: &mut Record, schedule: Option<&str>, minute: i64) -> Option<Task> {
+    let uid = record.subject.uid.clone();
+    advance(record, &situation(&settings(), &uid, schedule, minute));
+    record.run.as_ref().map(|run| run.task)
+}
+
+fn backed_up(time: Timestamp) -> Outcome {
+    Outcome::BackedUp(Backup { time, snapshot: "0".repeat(64), ..Backup::default() }, None)
+}
+
+#[test]
+fn backup_has_the_time_that_its_node_reports_only_if_that_is_within_its_run() {
+    for (reported, stored) in [(at(20), at(20)), (Timestamp::default(), at(30)), (at(9), at(30)), (at(31), at(30))] {
+        let mut record = record("1");
+        assert_eq!(decide(&mut record, None, 10), Some(Task::Backup));
+        record.finish(Ok(backed_up(reported)), at(30));
+        assert_eq!(record.backups[0].time, stored);
+    }
+}
+
+#[test]
+fn cancelled_backup_adds_nothing_and_waits_for_its_next_time_or_a_request() {
+    let hourly = Some("0 * * * *");
+    let mut record = record("1");
+    assert_eq!(decide(&mut record, hourly, 10), Some(Task::Backup));
+    assert_eq!(record.cancel(at(11)), [Task::Backup].into());
+    assert_eq!(decide(&mut record, hourly, 11), Some(Task::Backup), "it stays until its node has cleaned up");
+    record.finish(Ok(backed_up(at(11))), at(12));
+    assert!(record.backups.is_empty() && record.failures.is_empty());
+    assert_eq!(decide(&mut record, hourly, 59), None);
+    assert_eq!(record.due, Some(at(60)));
+    assert_eq!(decide(&mut record.clone(), hourly, 60), Some(Task::Backup));
+    record.requested.insert(Task::Backup);
+    assert_eq!(decide(&mut record, hourly, 59), Some(Task::Backup));
+}
+
+#[test]
+fn claim_whose_backups_all_fail_is_pruned_daily() {
+    let mut record = record("1");
+    let mut prunes = 0;
+    for minute in (0..3 * DAY + 120).step_by(10) {
+        match decide(&mut record, None, minute) {
+            Some(Task::Prune) => {
+                prunes += 1;
+                record.finish(Ok(Outcome::Done), at(minute));
+            }
+            _ => record.finish(Err("the pre hook has failed".to_owned().into()), at(minute)),
+        }
+    }
+    assert_eq!(prunes, 3);
+}
+
+#[test]
+fn claims_of_a_namespace_are_due_at_the_same_time() {
+    let due = ["1", "2a", "3bc"].map(|uid| {
+        let mut record = record(uid);
+        decide(&mut record, None, 10);
+        record.finish(Ok(backed_up(at(10))), at(10));
+        decide(&mut record, None, 11);
+        record.due.unwrap()
+    });
+    assert_eq!(due, [due[0]; 3]);
+}
+
+#[test]
+fn claim_joins_a_group_if_it_has_the_same_schedule_or_is_requested() {
+    let settings = settings();
+    let mut first = record("1");
+    decide(&mut first, None, 10);
+    let first = first.run.unwrap();
+    for (schedule, is_same, is_requested, node, expected) in [
+        (None, true, false, "node", Joining::Joined),
+        (None, true, false, "other", Joining::Apart),
+        (Some("0 0 1 1 *"), false, false, "node", Joining::Apart),
+        (Some("never"), true, false, "node", Joining::Apart),
+        (Some("never"), false, true, "node", Joining::Joined),
+    ] {
+        let mut record = record("2");
+        record.requested.extend(is_requested.then_some(Task::Backup));
+        let situation = Situation { holder: Holder::Executor(node.into()), ..situation(&settings, "2", schedule, 5) };
+        assert_eq!(join(&mut record, &situation, &first, is_same), expected, "{schedule:?} {node}");
+        assert_eq!(record.run.is_some(), expected == Joining::Joined);
+    }
+}
+
+#[test]
+fn only_a_claim_with_the_former_volume_or_an_heir_has_the_backups_of_a_deleted_one() {
+    let mut deleted = Record { volume: Some("old".into()), backups: vec![Backup::default()], ..record("1") };
+    let owner = |records: &[&Record], volume: &str| {
+        let named: Vec<Arc<Summary>> = records.iter().map(|record| Arc::new((*record).clone().into())).collect();
+        subject_of(record("2").subject, Some(volume), &named).uid
+    };
+    let with_backups = Record { backups: vec![Backup::default()], ..record("2") };
+    assert_eq!(owner(&[&deleted, &record("2")], "old"), "1");
+    assert_eq!(owner(&[&deleted], "new"), "2");
+    assert_eq!(owner(&[&deleted, &with_backups], "old"), "2");
+    deleted.pass_to("2");
+    deleted.withdraw_tentative_heir();
+    assert_eq!(owner(&[&deleted], "new"), "1");
+    deleted.has_tentative_heir = true;
+    deleted.withdraw_tentative_heir();
+    assert_eq!(owner(&[&deleted], "new"), "2");
+}
+
+#[test]
+fn claim_that_comes_back_does_not_write_to_a_repository_that_a_prune_was_deleting() {
+    let backups = vec![Backup { generation: 1, ..Backup::default() }];
+    let mut record = Record { generation: 2, backups, deleted: Some(at(0)), prunes_since_deletion: 9, ..record("1") };
+    let deleting = record.unused_generations();
+    decide(&mut record, None, 10);
+    assert_eq!((deleting, record.generation), (vec![2], 3));
+    assert_eq!((record.deleted, record.prunes_since_deletion), (None, 0));
+}
