@@ -1,5 +1,6 @@
 //! Claims of real pods: as large as they say, kept by their data, and told in words when they cannot be had.
 
+mod backup_hooks;
 mod backups;
 mod copies;
 mod devices;

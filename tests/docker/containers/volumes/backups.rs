@@ -13,7 +13,7 @@ use super::{apply, database, inside, ok, starts, until_phase};
 const BACK_UP: &str = "backup now pvc/data-db-0";
 
 /// A cluster with a store and this StatefulSet, whose claim is backed up only on request.
-fn start(mut set: Value) -> (Cluster, S3Server) {
+pub(super) fn start(mut set: Value) -> (Cluster, S3Server) {
     harness::ensure_image().expect("the test image");
     let shape = Shape { masters: 1, nodes: 1, runtime: "docker" };
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_barque")), shape).expect("a cluster");
