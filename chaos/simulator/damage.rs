@@ -1,6 +1,6 @@
 //! Damaged disks, and what Barque promises about them.
 //!
-//! One master at a time is damaged, at level 3 and while the others are a quorum. It must find its damage unless that is
+//! One master at a time is damaged, at the newest level and while the others are a quorum. It must find its damage unless that is
 //! overwritten first, and be repaired without an operator. No other master may take itself for damaged. After the
 //! repair the promises of `rollback` hold.
 

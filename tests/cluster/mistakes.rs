@@ -82,7 +82,7 @@ fn master_with_missing_files_fails_without_changing_other_files() {
     let caller = place.caller();
     until("the ConfigMap", || matches!(caller.get("/api/v1/namespaces/default/configmaps/kept"), Some((200, _))));
     let finished = barque(&["upgrade", "finish", "--kubeconfig", text(&kubeconfig)]);
-    assert!(finished.contains("Releases that know level 3 can come back") && !finished.contains("0.2.0"), "{finished}");
+    assert!(finished.contains("Releases that know level 4 can come back") && !finished.contains("0.2.0"), "{finished}");
 }
 
 #[test]

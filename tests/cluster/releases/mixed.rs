@@ -300,6 +300,7 @@ fn release_0_4_0_masters_and_agents_work_beside_new_ones_with_equal_states_and_o
     let finished = until("the end of the upgrade", || upgrade(new, &cluster, "finish"));
     assert!(finished["before"] == RELEASE_0_4_0.level && finished["level"] == LEVEL, "{finished}");
     assert_intact(&cluster, "barque_state_comparisons_total");
+    let cluster = assert_cannot_return(cluster, &old, new);
     load.end(&cluster);
     chain(&cluster);
 }
