@@ -50,6 +50,12 @@ externalIPs: false
 volumesDir: null
 volumesSize: null
 
+# Replicated volumes: the bytes a second that this node receives in all synchronizations together, and how often all blocks of
+# a volume's two copies are compared (or `never`).
+replicas:
+  syncRate: 60Mi
+  compareEvery: 720h
+
 # Kubelet root directory, which the manifests of CSI drivers refer to.
 kubeletDir: /var/lib/kubelet
 

@@ -352,6 +352,22 @@ pub enum VolumeCommand {
         #[command(flatten)]
         options: AdministratorOptions,
     },
+    /// Make a new claim of the copy that a promotion has replaced. Its node keeps that copy for a day
+    Recover {
+        /// The claim, as NAME or pvc/NAME
+        claim: String,
+        /// Its namespace
+        #[arg(short, long, default_value = "default")]
+        namespace: String,
+        /// The node that had the copy
+        #[arg(long)]
+        node: String,
+        /// The name of the new claim
+        #[arg(long = "as", value_name = "NAME")]
+        new_claim: String,
+        #[command(flatten)]
+        options: AdministratorOptions,
+    },
 }
 
 /// `barque api-address …`.

@@ -12,20 +12,20 @@ use placement::claims::{self, replicas};
 use placement::failover::{PODS, RENEW_TIME, REQUESTED, STOPPED_AFTER_MS};
 use registry::{Registry, Unreachable, volume_replicas};
 use replica_model::api::{Message, Report};
-use replica_model::{Phase, Record, decide};
+use replica_model::{Action, Phase, Record};
 use serde_json::{Value, json};
 use state::{Change, Stored};
 use store::testing::DirectProposer;
 use store::{FencedStore, NodeHeartbeat};
 use tokio::time::Instant;
 
-use super::machine::Machine;
+use super::machine::{DiskHealth, Machine, Path};
 use super::world::NODES;
 use crate::control::api::Api;
 use crate::control::manifests;
 
 /// The time of each action, each request and each reading of `/proc/drbd`.
-const TICK: Duration = Duration::from_millis(250);
+pub const TICK: Duration = Duration::from_millis(250);
 /// The ticks after which DRBD gives up a silent peer: `ping-int` and `ping-timeout`.
 const PING_TICKS: u32 = 20;
 /// The ticks between two renewals of a failover lease, and what its agent promises.
@@ -38,6 +38,10 @@ pub struct Cluster {
     pub writers: Vec<usize>,
     /// Whether the volume stays mounted after its pods have ended.
     pub stays_mounted: bool,
+    /// What the links between the nodes let through.
+    pub path: Path,
+    /// How often a secondary has started a comparison of all blocks from the beginning.
+    pub resets: usize,
     direct: Arc<DirectProposer>,
     ticks: u32,
     /// For how many ticks each node's DRBD has not heard of its peer.
@@ -58,8 +62,17 @@ impl Cluster {
         tokio::spawn(scheduler::run(fenced.clone(), registry.clone(), Arc::default(), Stopping::never()));
         tokio::spawn(controllers::run(fenced, registry.clone(), direct.liveness.clone(), options, Stopping::never()));
         let machines = [0, 1, 2].map(Machine::new);
-        let mut cluster =
-            Self { registry, machines, writers: Vec::new(), stays_mounted: false, direct, ticks: 0, silence: [0; 3] };
+        let mut cluster = Self {
+            registry,
+            machines,
+            writers: Vec::new(),
+            stays_mounted: false,
+            path: Path::Everything,
+            resets: 0,
+            direct,
+            ticks: 0,
+            silence: [0; 3],
+        };
         for (index, name) in NODES.into_iter().enumerate() {
             let mut node = manifests::node(&node_key(index), 4_000);
             node["metadata"]["labels"] = json!({"kubernetes.io/hostname": name});
@@ -110,7 +123,7 @@ impl Cluster {
     async fn tick(&mut self) {
         self.ticks += 1;
         for node in 0..NODES.len() {
-            self.machines[node].tick();
+            self.machines[node].tick(TICK);
             if self.machines[node].is_running() {
                 self.step_kernel(node);
                 self.step_replica(node).await;
@@ -121,7 +134,7 @@ impl Cluster {
     }
 
     fn step_kernel(&mut self, node: usize) {
-        let has_peer = Machine::exchange_blocks(&mut self.machines, node, |_| Some(true));
+        let has_peer = Machine::exchange_blocks(&mut self.machines, node, |_| (self.path, true));
         self.silence[node] = if has_peer { 0 } else { self.silence[node] + 1 };
         let machine = &mut self.machines[node];
         if self.silence[node] == PING_TICKS {
@@ -135,23 +148,28 @@ impl Cluster {
         let machine = &mut self.machines[node];
         let is_first = |record: &Record| record.phase == Phase::Adopting && record.primary.node == NODES[node];
         machine.files.has_data |= machine.files.record.as_ref().is_some_and(is_first);
-        let action = machine.files.record.as_ref().and_then(|record| decide(NODES[node], record, &machine.observe()));
+        let action = machine.next_action(NODES[node]);
+        self.resets += usize::from(action == Some(Action::Reset));
         let request = action.and_then(|action| machine.perform(action));
-        let handover =
-            replicas::active(&volume.typed().unwrap()).and_then(|it| it.handover).filter(|_| !self.stays_mounted);
+        let replication = replicas::active(&volume.typed().unwrap());
+        machine.ends_pairing = replication.as_ref().is_some_and(|it| it.ends_pairing);
+        let handover = if self.stays_mounted { None } else { replication.and_then(|it| it.handover) };
         let message = Message {
             volume: volume.key.name.to_string(),
             uid: volume.meta().uid.to_string(),
-            report: Some(Report { is_published: machine.has_pod, handover, ..Report::default() }),
+            report: Some(Report { handover, ..machine.report() }),
             ..machine.message(request)
         };
         volume_replicas::exchange(&self.registry.store, 0, NODES[node], &message, Instant::now() + TICK).await.unwrap();
-        self.machines[node].files.record = self.record();
+        if let Some(record) = self.record() {
+            self.machines[node].learn(NODES[node], &record);
+        }
     }
 
     async fn step_agent(&mut self, node: usize) {
         let (api, name) = (self.api(), NODES[node]);
-        let uid = api.watched().get(&node_key(node)).unwrap().meta().uid.to_string();
+        // The agent of a deleted Node is stopped.
+        let Some(uid) = api.watched().get(&node_key(node)).map(|node| node.meta().uid.to_string()) else { return };
         self.direct.liveness.record(NodeHeartbeat { node: name.to_owned(), uid, probes: None });
         let set_ready = |object: &mut Value| {
             conditions::set(&mut object["status"], json!({"type": "Ready", "status": "True"}), base::clock::now());
@@ -165,10 +183,11 @@ impl Cluster {
         let is_local = self.list("persistentvolumes").iter().all(|it| !replicas::is_replicated(&it.typed().unwrap()));
         for pod in self.list("pods").iter().filter(|pod| pod.meta().field("spec.nodeName") == name) {
             let (machine, is_running) = (&mut self.machines[node], pod.meta().field("status.phase") == "Running");
-            if pod.meta().deleting {
+            // Its processes wait for a hung disk, and cannot exit.
+            if pod.meta().deleting && machine.disk_health != DiskHealth::Hung {
                 api.delete(&pod.key, DeleteOptions { grace: Some(0), ..DeleteOptions::default() }).await.unwrap();
             } else if is_running && machine.has_pod {
-                machine.device.write(self.ticks as usize);
+                machine.write(self.ticks as usize);
             } else if !is_running && (machine.has_pod || is_local) {
                 api.patch(&pod.key, Some("status"), |pod| pod["status"]["phase"] = json!("Running")).await.unwrap();
             }

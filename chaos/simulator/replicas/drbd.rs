@@ -264,6 +264,18 @@ impl Device {
         }
     }
 
+    /// Whether the resynchronization of the connected peer still has to compare this block, for which both disks read it.
+    pub fn has_to_compare(&self, target: &Self, block: usize) -> bool {
+        self.status.disk == UpToDate
+            && target.status.disk == Inconsistent
+            && self.disk.metadata.bitmap >> block & 1 == 1
+    }
+
+    /// Whether its metadata says that its blocks belong together.
+    pub fn has_complete_image(&self) -> bool {
+        self.disk.metadata.state > Inconsistent
+    }
+
     /// Copies a few blocks, if the connected peer is being resynchronized.
     pub fn resync(&mut self, target: &mut Self) {
         if self.status.disk != UpToDate || target.status.disk != Inconsistent {

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, node_key};
 use super::machine::Power;
 use super::world::NODES;
 
-const CLAIMS: &str = "persistentvolumeclaims";
+pub const CLAIMS: &str = "persistentvolumeclaims";
 
 fn claim_key() -> Key {
     Key::new(CLAIMS, "default", "data")
@@ -33,7 +33,7 @@ impl Cluster {
         self.api().create(&Key::new(resource.as_str(), "default", "db"), workload).await.unwrap();
     }
 
-    async fn with_workload(kind: &str) -> (Self, [usize; 2]) {
+    pub async fn with_workload(kind: &str) -> (Self, [usize; 2]) {
         let mut cluster = Self::start(3).await;
         cluster.deploy(kind, "replicated", "1Gi", "ReadWriteOnce").await;
         let nodes = cluster.await_sync().await;
@@ -41,7 +41,7 @@ impl Cluster {
     }
 
     /// Returns the primary and the secondary.
-    async fn await_sync(&mut self) -> [usize; 2] {
+    pub async fn await_sync(&mut self) -> [usize; 2] {
         self.until("two copies", |it| {
             it.record().is_some_and(|it| it.has_current_secondary()) && it.says(CLAIMS, "InSync")
         })
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// The seconds until a node has had new writes acknowledged. One may have been on its way.
-    async fn await_writes(&mut self, node: usize) -> f64 {
+    pub async fn await_writes(&mut self, node: usize) -> f64 {
         let known = self.writers.len();
         self.until("writes", |it| it.writers[known..].ends_with(&[node, node])).await
     }
@@ -63,7 +63,7 @@ impl Cluster {
         }
     }
 
-    async fn request(&self, count: &str) {
+    pub async fn request(&self, count: &str) {
         self.api()
             .patch(&claim_key(), None, |it| it["metadata"]["annotations"][REPLICAS] = json!(count))
             .await

@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use replica_model::Phase;
 
 use super::Bug;
-use super::machine::{Machine, Power};
+use super::machine::{DiskHealth, Machine, Path, Power};
 use super::world::{MASTERS, NODES, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,11 +29,17 @@ enum Fault {
     MastersAreRestored,
     LossIsAccepted,
     VolumeIsConverted,
+    DiskDies,
+    DiskHangs,
+    DiskIsFull,
+    BlockIsBad,
+    LargePacketsAreDropped,
+    BootsWithoutDrbd,
 }
 
 use Fault::*;
 
-const ALL: [Fault; 16] = [
+const ALL: [Fault; 22] = [
     PowerCut,
     SitePowerCut,
     Shutdown,
@@ -50,6 +56,12 @@ const ALL: [Fault; 16] = [
     MastersAreRestored,
     LossIsAccepted,
     VolumeIsConverted,
+    DiskDies,
+    DiskHangs,
+    DiskIsFull,
+    BlockIsBad,
+    LargePacketsAreDropped,
+    BootsWithoutDrbd,
 ];
 
 #[derive(Default)]
@@ -60,6 +72,8 @@ pub struct Faults {
     /// The mean ticks between two faults.
     interval: u32,
     is_cut: [[bool; MASTERS + 1]; MASTERS + 1],
+    /// The nodes that get no large packets.
+    has_wrong_mtu: [bool; NODES.len()],
     /// A secondary whose primary was rolled back, until it has taken over. It neither crashes nor loses its disk.
     sole_copy: Option<usize>,
     /// Whether a disk was damaged since the volume last had two intact replicas.
@@ -79,6 +93,16 @@ impl Faults {
     pub fn has_link(&self, one: usize, other: usize) -> bool {
         !self.is_cut[one][other] && !self.is_cut[other][one]
     }
+
+    pub fn path(&self, one: usize, other: usize) -> Path {
+        if !self.has_link(one, other) {
+            Path::Nothing
+        } else if self.has_wrong_mtu[other] {
+            Path::SmallPackets
+        } else {
+            Path::Everything
+        }
+    }
 }
 
 impl World {
@@ -95,7 +119,8 @@ impl World {
             && let Some(&fault) = self.faults.kinds.choose(&mut self.random)
             && self.inject(fault, node).is_some()
         {
-            self.faults.has_damage |= matches!(fault, DiskFails | FilesAreDeleted | DiskIsRolledBack);
+            self.faults.has_damage |=
+                matches!(fault, DiskFails | DiskDies | BlockIsBad | FilesAreDeleted | DiskIsRolledBack);
             self.trace(format_args!("FAULT {fault:?} {}", NODES[node]));
         }
     }
@@ -125,6 +150,9 @@ impl World {
     /// Gives up the writes that this node lacks, and no others.
     fn adopt(&mut self, node: usize) -> Option<()> {
         self.commit(self.record.with_accepted_loss(self.epoch, NODES[node])?);
+        let [_, other] = self.replicas();
+        self.replaced[node] = None;
+        self.replaced[other] = Some(self.record.version);
         let kept = self.machines[node].device.disk.durable;
         self.acknowledged = std::array::from_fn(|block| self.acknowledged[block].min(kept[block]));
         self.accepted_losses += 1;
@@ -133,7 +161,11 @@ impl World {
 
     fn repair(&mut self, node: usize) {
         (self.faults.is_cut[node], self.faults.lacks_quorum) = Default::default();
-        self.machines[node].power = Power::On;
+        self.faults.has_wrong_mtu[node] = false;
+        let machine = &mut self.machines[node];
+        machine.power = Power::On;
+        machine.disk_health = DiskHealth::Good;
+        machine.lacks_drbd = false;
     }
 
     /// Returns `None` if the fault is left out.
@@ -152,6 +184,15 @@ impl World {
             NodeIsCutOff => self.faults.is_cut[node] = [true; MASTERS + 1],
             ConnectionIsReset if machine.is_running() => machine.device.lose_connection(),
             DiskFails if may_crash && machine.device.has_disk() => machine.device.fail_disk(),
+            DiskDies if may_crash => machine.disk_health = DiskHealth::Dead,
+            DiskHangs => machine.disk_health = DiskHealth::Hung,
+            DiskIsFull if may_crash => machine.disk_health = DiskHealth::Full,
+            BlockIsBad if may_crash => machine.disk_health = DiskHealth::BadBlock,
+            LargePacketsAreDropped => self.faults.has_wrong_mtu[node] = true,
+            BootsWithoutDrbd if machine.power == Power::Off => {
+                machine.power = Power::On;
+                machine.lacks_drbd = true;
+            }
             // An attached device keeps its deleted files open.
             FilesAreDeleted if self.random.random_ratio(1, 3) => machine.files.has_data = false,
             DiskIsRolledBack => self.roll_back(node)?,
@@ -166,6 +207,7 @@ impl World {
                 }
                 self.commit(record);
                 self.epoch += 1;
+                self.replaced = [None; NODES.len()];
             }
             LossIsAccepted
                 if machine.files.has_data
@@ -195,6 +237,7 @@ impl World {
         let machine = &mut self.machines[node];
         (machine.files, machine.device.disk) = (files, disk);
         machine.lose_power();
+        self.replaced[node] = None;
         Some(())
     }
 }

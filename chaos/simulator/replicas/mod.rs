@@ -4,6 +4,8 @@
 
 #[cfg(test)]
 mod cluster;
+#[cfg(test)]
+mod disk_and_link_tests;
 mod drbd;
 #[cfg(test)]
 mod failover_tests;
@@ -59,6 +61,7 @@ mod tests {
             assert!(
                 violations.any(|it| it.starts_with("lost write")
                     || it.starts_with("two writers")
+                    || it.starts_with("destroyed copy")
                     || it.starts_with("replicas differ")),
                 "{bug:?}"
             );

@@ -20,6 +20,10 @@ pub enum Bug {
     BitmapIsTrusted,
     /// Restored masters use their record without the nodes' reports
     RestoredRecordIsTrusted,
+    /// The copy that a promotion has replaced is overwritten
+    ReplacedCopyIsOverwritten,
+    /// An interrupted comparison resumes although one of the nodes has crashed since
+    ComparisonResumesAfterACrash,
 }
 
 impl Bug {
@@ -44,6 +48,12 @@ impl Bug {
                 Action::Request(Request::Yield)
             }
             (Self::BitmapIsTrusted, Action::Reset, Phase::Syncing(pairing)) => Action::Connect(pairing),
+            (Self::ComparisonResumesAfterACrash, Action::Reset, Phase::Syncing(pairing))
+                if local.connected_attachments.is_some() =>
+            {
+                Action::Connect(pairing)
+            }
+            (Self::ReplacedCopyIsOverwritten, Action::SetAside, _) => Action::Request(Request::Ready),
             _ => action,
         }
     }

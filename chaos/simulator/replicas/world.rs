@@ -6,12 +6,12 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use replica_model::api::Message;
 use replica_model::drbd::DiskState;
-use replica_model::{Action, Phase, Record, Replication, Request, decide};
+use replica_model::{Action, Phase, REBUILD_AFTER, Record, Replication, Request, Version};
 
 use super::Bug;
 use super::drbd::{BLOCKS, Blocks};
 use super::faults::Faults;
-use super::machine::Machine;
+use super::machine::{DiskHealth, Machine};
 
 pub const NODES: [&str; 3] = ["a", "b", "c"];
 /// The masters' end of a link.
@@ -23,6 +23,8 @@ const RECOVERY_TICKS: u32 = 1_000;
 const GRACE_TICKS: u32 = 15;
 /// What a tick is to the leader. Its clock is this fast so that replicas are often rebuilt.
 const TICK: Duration = Duration::from_secs(5);
+/// What a tick is to a node.
+const NODE_TICK: Duration = Duration::from_secs(1);
 const MESSAGES_MAX: usize = 12;
 
 pub struct World {
@@ -38,6 +40,8 @@ pub struct World {
     pub writes: usize,
     pub takeovers: usize,
     pub accepted_losses: usize,
+    /// For each node with a complete copy that a promotion has replaced: the version of that promotion.
+    pub replaced: [Option<Version>; NODES.len()],
     pub bug: Option<Bug>,
     /// They arrive in any order, also after their sender's death, or never.
     messages: Vec<(usize, Message)>,
@@ -63,6 +67,7 @@ impl World {
             writes: 0,
             takeovers: 0,
             accepted_losses: 0,
+            replaced: [None; NODES.len()],
             bug,
             messages: Vec::new(),
             writer: 0,
@@ -81,10 +86,15 @@ impl World {
             self.accept_loss().ok_or(violation)?;
             self.recover()??;
         }
-        // Now it must survive the loss of any machine for good.
+        // Now it must survive the loss of any machine or disk for good.
         let lost = self.random.random_range(0..NODES.len());
-        self.trace(format_args!("{} is lost", NODES[lost]));
-        self.machines[lost].lose_power();
+        let disk =
+            [DiskHealth::Good, DiskHealth::Dead, DiskHealth::Hung, DiskHealth::Full][self.random.random_range(0..4)];
+        self.trace(format_args!("{} is lost, with a disk that is {disk:?}", NODES[lost]));
+        self.machines[lost].disk_health = disk;
+        if disk == DiskHealth::Good {
+            self.machines[lost].lose_power();
+        }
         self.recover()?
     }
 
@@ -113,7 +123,10 @@ impl World {
     pub fn is_redundant(&self) -> bool {
         let [primary, secondary] = self.replicas().map(|node| &self.machines[node]);
         let is_intact = |machine: &Machine| {
-            machine.files.record.as_ref() == Some(&self.record) && machine.files.has_data && machine.device.has_disk()
+            machine.files.record.as_ref() == Some(&self.record)
+                && machine.files.has_data
+                && machine.device.has_disk()
+                && machine.disk_health == DiskHealth::Good
         };
         matches!(self.record.phase, Phase::InSync(_))
             && self.record.is_verified(self.epoch)
@@ -138,7 +151,7 @@ impl World {
 
     fn tick(&mut self) -> Result<(), String> {
         self.now += 1;
-        self.machines.iter_mut().for_each(Machine::tick);
+        self.machines.iter_mut().for_each(|machine| machine.tick(NODE_TICK));
         for _ in 0..12 {
             let node = self.random.random_range(0..NODES.len());
             match self.random.random_range(0..12) {
@@ -147,7 +160,7 @@ impl World {
                 2..=5 => self.step_kernel(node),
                 6 if self.machines[node].has_pod => {
                     self.last_write += 1;
-                    self.machines[node].device.write(self.last_write);
+                    self.machines[node].write(self.last_write);
                 }
                 _ if self.now >= self.machines[node].agent_returns => self.step_agent(node)?,
                 _ => {}
@@ -158,11 +171,11 @@ impl World {
     }
 
     fn step_kernel(&mut self, node: usize) {
-        let link = |other| self.faults.has_link(node, other).then(|| self.random.random());
+        let link = |other| (self.faults.path(node, other), self.random.random());
         let has_peer = Machine::exchange_blocks(&mut self.machines, node, link);
         match self.random.random_range(0..8) {
             0 if !has_peer => self.machines[node].device.lose_connection(),
-            1 => self.machines[node].device.flush(),
+            1 if self.machines[node].disk_health != DiskHealth::Hung => self.machines[node].device.flush(),
             _ => {}
         }
     }
@@ -171,22 +184,38 @@ impl World {
         let Some((action, version)) = self.machines[node].decided.take() else {
             self.read_record(node);
             let (machine, bug) = (&mut self.machines[node], self.bug);
+            let action = machine.next_action(NODES[node]);
             let local = machine.observe();
             machine.decided = machine.files.record.as_ref().and_then(|record| {
-                let action = decide(NODES[node], record, &local)?;
+                let action = action?;
                 Some((bug.map_or(action, |bug| bug.change(action, record, &local)), record.version))
             });
             return Ok(());
         };
         self.trace(format_args!("{}: {action:?} at version {}", NODES[node], version.number));
+        self.check_replaced_copy(node, action, version)?;
         if let Some(request) = self.machines[node].perform(action) {
             self.send(node, Some(request));
         }
-        if action == Action::Publish {
+        if action == Action::Publish && self.machines[node].has_pod {
             self.writer = node;
             if !self.is_complete(&self.machines[node].device.disk.blocks) {
                 return Err(format!("lost write: a pod starts on {} without it", NODES[node]));
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that a node does not let DRBD overwrite a copy that a promotion has replaced.
+    fn check_replaced_copy(&mut self, node: usize, action: Action, version: Version) -> Result<(), String> {
+        let machine = &self.machines[node];
+        if !machine.files.has_data || !machine.device.has_complete_image() {
+            self.replaced[node] = None;
+        }
+        if matches!(action, Action::Reset | Action::Connect(_))
+            && self.replaced[node].is_some_and(|promotion| version >= promotion)
+        {
+            return Err(format!("destroyed copy: {} overwrites what a promotion has replaced", NODES[node]));
         }
         Ok(())
     }
@@ -198,15 +227,20 @@ impl World {
         let lag = self.random.random_range(0..30_usize);
         let lagging = self.history.iter().rev().take(10).nth(lag).map(|(epoch, record)| (*epoch, record));
         let ((epoch, record), machine) = (lagging.unwrap_or((self.epoch, &self.record)), &mut self.machines[node]);
-        machine.last_heartbeat = self.now;
+        // To this model's leader, a node that reports a lost disk is down. `failover_tests.rs` has the real leader.
+        if machine.can_save() {
+            machine.last_heartbeat = self.now;
+        }
         if epoch < machine.files.epoch {
             return;
         }
-        machine.files.epoch = epoch;
-        if !record.is_verified(epoch) {
+        if machine.can_save() {
+            machine.files.epoch = epoch;
+        }
+        if record.is_verified(epoch) {
+            machine.learn(NODES[node], record);
+        } else {
             self.send(node, None);
-        } else if machine.files.record.as_ref().is_none_or(|saved| saved.version < record.version) {
-            machine.files.record = Some(record.clone());
         }
     }
 
@@ -240,7 +274,10 @@ impl World {
                 let revived = (record.phase == Phase::Retired && !wants_one_copy)
                     .then(|| record.revived(&record.primary.node, spare.unwrap_or(&record.secondary.node)));
                 let converted = revived.or_else(|| record.with_retirement(self.epoch, wants_one_copy));
-                converted.or_else(|| record.supervise(self.epoch, downtime, spare))
+                let ends_pairing = downtime(&record.secondary.node) >= Some(REBUILD_AFTER) && spare.is_some();
+                let next = converted.or_else(|| record.supervise(self.epoch, downtime, spare));
+                self.machines.iter_mut().for_each(|machine| machine.ends_pairing = ends_pairing);
+                next
             }
         };
         if let Some(next) = next {

@@ -47,7 +47,7 @@ pub async fn exchange(
 /// Makes a copy the primary, whatever it lacks.
 ///
 /// # Errors
-/// 409 if the record has changed or does not name the node, 503 without a quorum.
+/// 409 if the record has changed or the node has no copy that was ever complete, 503 without a quorum.
 pub async fn promote(
     store: &Store,
     epoch: u64,
@@ -62,6 +62,10 @@ pub async fn promote(
     };
     let decide = |volume: &PersistentVolume| {
         let mut next = replicas::active(volume).filter(|it| it.record.version == *based_on).ok_or_else(conflict)?;
+        if next.record.replica(node).is_some() && !next.was_complete(node) {
+            let message = format!("the copy of volume {name} on {node} was never complete: use `barque restore`");
+            return Err(Status::new(409, "Conflict", message));
+        }
         next.set_record(
             next.record.with_accepted_loss(epoch, node).ok_or_else(conflict)?,
             base::clock::now().as_second(),

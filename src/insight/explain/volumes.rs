@@ -28,6 +28,10 @@ pub struct VolumeFacts {
     pub unavailable: Problems,
     /// The claims that have one copy and no backup.
     pub unprotected: Problems,
+    /// The cause for the first degraded claim, as sentences.
+    pub degraded_because: Option<String>,
+    /// The cause for the first unavailable claim.
+    pub unavailable_because: Option<String>,
 }
 
 /// The copies of a PersistentVolume.
@@ -66,9 +70,15 @@ pub fn facts(state: &State) -> VolumeFacts {
         let current = replicated.as_ref().map_or(1, |copies| copies.current.len());
         facts.copies_min = Some(facts.copies_min.map_or(current, |least| least.min(current)));
         facts.replicated += usize::from(replicated.is_some());
-        let list = match replicated.map(|copies| copies.health) {
-            Some(Health::Degraded) => &mut facts.degraded,
-            Some(Health::Unavailable) => &mut facts.unavailable,
+        let list = match replicated {
+            Some(Copies { health: Health::Degraded, message, .. }) => {
+                facts.degraded_because.get_or_insert(message);
+                &mut facts.degraded
+            }
+            Some(Copies { health: Health::Unavailable, message, .. }) => {
+                facts.unavailable_because.get_or_insert(message);
+                &mut facts.unavailable
+            }
             None if backups::of_claim(state, claim).is_none_or(|one| one.last_backup.is_none()) => {
                 &mut facts.unprotected
             }

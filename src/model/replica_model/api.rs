@@ -52,6 +52,75 @@ pub struct Report {
     pub failure: Option<String>,
     /// Whether its last attempt to connect has timed out.
     pub cannot_connect: bool,
+    /// The fault of its disk. Release 0.4.0 sends none of the fields from here on, and its masters drop them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_fault: Option<DiskFault>,
+    /// The peer to which its connection has stalled or broken repeatedly since the two were last in sync.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broken_link: Option<String>,
+    /// Whether DRBD has refused its last connection.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_refused: bool,
+    /// Whether its node has no DRBD that it could use.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_drbd: bool,
+    /// Whether its image was created empty, and no synchronization has completed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_incomplete: Option<bool>,
+    /// Whether its disk has space to keep its image beside a new one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub can_keep_image: Option<bool>,
+    /// Whether an earlier image of the volume is among its node's deleted volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_replaced_image: bool,
+    /// The last comparison of the two copies that its node has completed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Comparison>,
+}
+
+impl Report {
+    /// Whether its disk is dead or hung, so that the replica cannot take part in the protocol.
+    pub fn has_lost_disk(&self) -> bool {
+        // An agent of release 0.4.0 says only that it cannot save the replica's state.
+        let is_unsaved = |failure: &str| failure.starts_with("failed to write ") && failure.contains(".replica: ");
+        matches!(self.disk_fault, Some(DiskFault::Hung | DiskFault::Failed))
+            || self.failure.as_deref().is_some_and(is_unsaved)
+    }
+
+    /// Whether its node has killed the volume's pods because of its disk. Their processes may never exit.
+    pub fn has_killed_pods(&self) -> bool {
+        matches!(self.disk_fault, Some(DiskFault::Hung | DiskFault::Failed)) && !self.is_published
+    }
+
+    /// Whether the node has none of the volume's data, or only a part that a first synchronization has copied.
+    pub fn was_never_complete(&self) -> bool {
+        // An agent of release 0.4.0 replaces a missing image by an empty one, and does not say so afterwards.
+        self.is_incomplete.unwrap_or(!self.has_image && self.failure.is_none())
+    }
+}
+
+/// A fault of the disk that a replica is on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DiskFault {
+    /// Requests have waited for some seconds. The disk may only be slow.
+    Stalled,
+    /// Requests have waited for so long that the disk is given up.
+    Hung,
+    /// It returns errors, or is read-only.
+    Failed,
+    /// A block of the primary's image cannot be read, so no second copy can be made of it.
+    Unreadable,
+}
+
+/// The result of reading and comparing all blocks of both copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Comparison {
+    /// When it ended, in Unix seconds.
+    pub ended: i64,
+    /// How much differed. The primary's blocks have replaced the secondary's.
+    pub differing_kib: u64,
 }
 
 /// The answer to a [`Message`], from a linearizable read. It has a secret.

@@ -4,10 +4,14 @@
 
 pub mod api;
 pub mod drbd;
+mod link;
 mod node;
 mod record;
 mod replication;
+#[cfg(test)]
+mod tests;
 
-pub use node::{Action, LocalState, decide, has_lost_data};
+pub use link::Link;
+pub use node::{Action, Attachments, LocalState, decide, has_lost_data};
 pub use record::{Phase, REBUILD_AFTER, Record, Replica, Request, Version};
 pub use replication::Replication;

@@ -6,6 +6,9 @@
 use crate::drbd::{Connection, DiskState, Status};
 use crate::{Phase, Record, Request, Version};
 
+/// The [attachments](LocalState::attachment) of the primary and of the secondary.
+pub type Attachments = [u64; 2];
+
 /// What a node knows about its replica.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalState {
@@ -26,8 +29,28 @@ pub struct LocalState {
     pub is_published: bool,
     /// Whether the device has waited too long for its peer.
     pub has_connect_timed_out: bool,
-    /// Whether the machine is shutting down.
+    /// Whether the machine is shutting down, or the node knows that it was deposed and cannot save that record.
     pub is_stopping: bool,
+    /// Whether the machine has a DRBD that the node can use.
+    pub has_drbd: bool,
+    /// Whether a primary is to write alone for now: the link stalls or breaks, the secondary is being replaced, or a
+    /// resynchronization would reach a block that its own disk cannot read.
+    pub avoids_peer: bool,
+    /// On disk: the attachments in which it was last connected as the secondary, unless DRBD has refused a connection since.
+    pub connected_attachments: Option<Attachments>,
+}
+
+impl LocalState {
+    /// The attachments in which this secondary connects now.
+    pub fn attachments(&self, record: &Record) -> Option<Attachments> {
+        Some([record.primary.attachment?, self.attachment])
+    }
+
+    /// Whether DRBD's bitmaps have every difference. A connection completes them, and only the end of an attachment can
+    /// make them incomplete again.
+    fn can_resume(&self, record: &Record) -> bool {
+        self.connected_attachments.is_some() && self.connected_attachments == self.attachments(record)
+    }
 }
 
 /// One step of a node.
@@ -37,12 +60,14 @@ pub enum Action {
     Request(Request),
     /// Creates empty files.
     Create,
-    /// Deletes the files, but not the saved record.
+    /// Deletes the files, but not the saved record. The image is kept among the deleted volumes.
     Delete,
+    /// [`Action::Detach`], and then [`Action::Delete`].
+    SetAside,
     /// Removes [`LocalState::last_clean`], and configures the device.
     Attach,
     /// Generates a new attachment id, and then removes the device. If the disk is intact, syncs it and saves the old id
-    /// as [`LocalState::last_clean`]; otherwise clears that.
+    /// as [`LocalState::last_clean`]; otherwise clears that. It succeeds even if nothing can be saved.
     Detach,
     /// Replaces the metadata by blank metadata, within the attachment. DRBD then compares all blocks by their checksums.
     Reset,
@@ -60,7 +85,8 @@ pub enum Action {
     Resume,
     /// Lets pods use the device.
     Publish,
-    /// Kills its pods. They need not have exited, which they cannot while their writes are suspended.
+    /// Kills its pods. They need not have exited, which they cannot while their writes are suspended. It succeeds even if
+    /// nothing can be saved.
     Unpublish,
 }
 
@@ -111,6 +137,8 @@ fn without_device(node: &str, record: &Record, local: &LocalState, is_registered
     } else if !is_registered {
         let last_clean = local.last_clean.filter(|_| local.has_data);
         Some(Action::Request(Request::Register { attachment: local.attachment, last_clean }))
+    } else if !local.has_drbd {
+        without_drbd(node, record, local)
     } else if local.has_data {
         Some(Action::Attach)
     } else if local.last_clean.is_some() {
@@ -118,6 +146,19 @@ fn without_device(node: &str, record: &Record, local: &LocalState, is_registered
         Some(Action::Detach)
     } else {
         (node == record.secondary.node && record.phase == Phase::Single).then_some(Action::Create)
+    }
+}
+
+/// Without DRBD, a primary can only turn its image into a local volume.
+fn without_drbd(node: &str, record: &Record, local: &LocalState) -> Option<Action> {
+    let is_intact = local.has_data && local.pairing >= record.last_synced;
+    if node != record.primary.node || !record.is_retiring || !is_intact {
+        return None;
+    }
+    match record.phase {
+        Phase::Single => Some(Action::Request(Request::Retire)),
+        Phase::Syncing(_) | Phase::InSync(_) if !record.primary.has_crashed => Some(Action::Request(Request::Fence)),
+        _ => None,
     }
 }
 
@@ -143,11 +184,13 @@ fn as_primary(record: &Record, local: &LocalState, device: &Status, has_connecte
         Phase::Single if device.is_suspended => Some(Action::Resume),
         Phase::Single if !local.is_published => Some(Action::Publish),
         Phase::Single if record.is_retiring && local.has_data => Some(Action::Request(Request::Retire)),
-        Phase::Single => record.is_secondary_ready.then_some(Action::Request(Request::Pair)),
+        Phase::Single if record.is_secondary_ready && !local.avoids_peer => Some(Action::Request(Request::Pair)),
+        Phase::Single => None,
         // Only the secondary knows whether writes were acknowledged without this disk.
         _ if record.primary.has_crashed => None,
         _ if !local.is_published || device.is_suspended || record.secondary.has_crashed => fence,
         _ if record.is_retiring && local.has_data => fence,
+        _ if local.avoids_peer && local.has_data => fence,
         Phase::Syncing(pairing) if !has_connected => Some(Action::Connect(pairing)),
         phase => match (device.connection, device.peer_disk) {
             (Connection::Connected, Some(DiskState::UpToDate)) => {
@@ -163,7 +206,14 @@ fn as_primary(record: &Record, local: &LocalState, device: &Status, has_connecte
 fn as_secondary(record: &Record, local: &LocalState, device: &Status, has_connected: bool) -> Option<Action> {
     let request = |request| disconnect(device).or(Some(Action::Request(request)));
     let Some(pairing) = record.phase.pairing() else {
-        return request(Request::Ready).filter(|_| record.phase == Phase::Single && !record.is_secondary_ready);
+        if record.phase != Phase::Single || record.is_secondary_ready {
+            return None;
+        }
+        // No copy of this record has been complete besides the primary. So this one is what a promotion has replaced.
+        if record.last_synced.is_none() && device.disk > DiskState::Inconsistent {
+            return disconnect(device).or(Some(Action::SetAside));
+        }
+        return request(Request::Ready);
     };
     // A secondary begins a generation when the primary's disk fails, and then gets the only copy of each write.
     let is_ahead = record.primary.has_crashed && device.has_new_generation;
@@ -174,7 +224,7 @@ fn as_secondary(record: &Record, local: &LocalState, device: &Status, has_connec
         request(Request::Yield)
     } else if has_connected || record.secondary.has_crashed {
         None
-    } else if record.needs_full_sync && !local.is_blank {
+    } else if record.needs_full_sync && !local.is_blank && !local.can_resume(record) {
         Some(Action::Reset)
     } else if device.disk > DiskState::Outdated {
         // A former primary has a generation of its own, which must not be mistaken for being ahead.

@@ -119,7 +119,8 @@ pub struct Record {
     pub is_failing_over: bool,
     /// Whether the volume is to become a local one.
     pub is_retiring: bool,
-    /// Whether the next resynchronization compares all blocks, because DRBD's bitmap may be incomplete.
+    /// Whether the next resynchronization compares all blocks, because DRBD's bitmap may be incomplete. One that was
+    /// interrupted [resumes](crate::LocalState::connected_attachments) instead.
     pub needs_full_sync: bool,
     /// The last pairing that was in sync. A node whose saved pairing is older was restored from a snapshot.
     pub last_synced: Option<Version>,

@@ -17,9 +17,9 @@ pub struct Replication {
     pub record: Record,
     /// The last report of each replica, by node.
     pub reports: BTreeMap<String, Report>,
-    /// Since when the secondary lacks writes; `None` if it is in sync, or never was.
+    /// Since when the secondary lacks writes; `None` if it is in sync, or its present image never was.
     pub stale_since: Option<i64>,
-    /// Since when the secondary reports a failure.
+    /// Since when the secondary, or the link to it, has been failing.
     pub failing_since: Option<i64>,
     /// Since when a planned takeover waits for the primary to unmount the volume, which writes what pods have not synced.
     pub handover: Option<i64>,
@@ -27,6 +27,9 @@ pub struct Replication {
     pub needs_spare: bool,
     /// The node on which the scheduler has reserved space for that.
     pub spare: Option<String>,
+    /// Whether the leader asks the primary to write alone, because only then can the secondary be replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_pairing: bool,
 }
 
 impl Replication {
@@ -42,6 +45,7 @@ impl Replication {
             handover: None,
             needs_spare: false,
             spare: None,
+            ends_pairing: false,
         }
     }
 
@@ -54,10 +58,35 @@ impl Replication {
         } else if before.has_current_secondary() || before.primary.node == *secondary {
             self.stale_since = Some(now);
         }
-        if before.secondary.node != *secondary || record.phase != Phase::Single {
-            (self.failing_since, self.needs_spare, self.spare) = (None, false, None);
+        if before.secondary.node != *secondary || matches!(record.phase, Phase::Adopting | Phase::Retired) {
+            self.failing_since = None;
+            self.needs_spare = false;
+            self.spare = None;
+            self.ends_pairing = false;
         }
         self.reports.retain(|node, _| record.replica(node).is_some() && record.phase != Phase::Retired);
+    }
+
+    /// Whether the copy on a node has had all of the volume's data at some time, so that it can be promoted.
+    pub fn was_complete(&self, node: &str) -> bool {
+        let has_image = self.reports.get(node).is_some_and(|it| it.has_image && !it.was_never_complete());
+        let was_current =
+            node == self.record.primary.node || self.stale_since.is_some() || self.record.has_current_secondary();
+        has_image && was_current
+    }
+
+    /// Whether either node reports that its connection to the other stalls or breaks.
+    pub fn has_broken_link(&self) -> bool {
+        let mut peers = self.reports.values().filter_map(|report| report.broken_link.as_deref());
+        peers.any(|peer| self.record.replica(peer).is_some())
+    }
+
+    /// Whether the secondary cannot be a copy. A current one that only fails to grow, for example, still is one.
+    fn is_secondary_failing(&self) -> bool {
+        let is_current = self.record.has_current_secondary();
+        let report = self.reports.get(&self.record.secondary.node);
+        let has_failed = report.is_some_and(|it| it.has_lost_disk() || it.failure.is_some() && !is_current);
+        has_failed || self.has_broken_link()
     }
 
     /// The replication after a node's message. `holder` is the node that the volume names as the one with its data.
@@ -78,10 +107,11 @@ impl Replication {
         }
         let is_member = next.record.phase != Phase::Retired && next.record.replica(node).is_some();
         if let Some(report) = message.report.as_ref().filter(|_| is_member) {
-            if node == next.record.secondary.node {
-                next.failing_since = report.failure.as_ref().and(next.failing_since.or(Some(now)));
+            if node == next.record.secondary.node && report.was_never_complete() {
+                next.stale_since = None;
             }
             next.reports.insert(node.to_owned(), report.clone());
+            next.failing_since = next.is_secondary_failing().then(|| next.failing_since.unwrap_or(now));
         }
         Some(next).filter(|next| Some(next) != stored)
     }

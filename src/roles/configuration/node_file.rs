@@ -52,6 +52,9 @@ pub struct NodeFile {
     pub volumes_dir: Option<PathBuf>,
     /// Total capacity for local persistent volumes, such as `200Gi`. Defaults to half of the disk.
     pub volumes_size: Option<String>,
+    /// Synchronization and comparison of replicated volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<ReplicasFile>,
     /// Kubelet root directory that CSI drivers expect. Defaults to `/var/lib/kubelet`, unless agents share the machine or the runtime is `sim`.
     pub kubelet_dir: Option<PathBuf>,
     /// Directory in whose `pods` and `containers` log collectors find the logs. Defaults to `/var/log`, or to `agent/log` in `dir` if agents share the machine or `kubeletDir` is inside `dir`.
@@ -106,6 +109,16 @@ impl NodeFile {
         let owns_machine = !is_local && self.share.unwrap_or(1) == 1;
         self.container_logs_dir.clone().or_else(|| owns_machine.then(|| CONTAINER_LOGS_DIR.into()))
     }
+}
+
+/// The settings of replicated volumes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct ReplicasFile {
+    /// Bytes a second that this node receives in all synchronizations together; a sixth of that while pods use the disk. Defaults to `60Mi`.
+    pub sync_rate: Option<String>,
+    /// Time between two comparisons of all blocks of a volume whose second copy is on this node, or `never`. Defaults to `720h`.
+    pub compare_every: Option<String>,
 }
 
 /// The settings of failover leases.

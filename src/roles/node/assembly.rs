@@ -102,6 +102,7 @@ impl Node {
             options.container_logs_dir.clone_from(dir);
         }
         options.volumes_bytes = settings.volumes_bytes;
+        options.replicas = settings.replicas;
         options.to_agents = Some(tls::agent_client(&trust.serving, Arc::clone(&certificates.client.certificate))?);
         options.certificates = Some(certificates);
         options.trust = Some(trust);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::files::DiskError;
-use configuration::{Invitation, NodeFile, PodNetwork, ReservedFile, RuntimeChoice, ShutdownFile};
+use configuration::{Invitation, NodeFile, PodNetwork, ReplicasFile, ReservedFile, RuntimeChoice, ShutdownFile};
 use identity::{JoinToken, node_labels};
 use ipnet::IpNet;
 use objects::quantity::Quantity;
@@ -49,6 +49,7 @@ pub struct Settings {
     /// `None` is a directory of the agent's own.
     pub(crate) container_logs_dir: Option<PathBuf>,
     pub(crate) volumes_bytes: Option<u64>,
+    pub(crate) replicas: agent::ReplicaOptions,
     pub(crate) share: u32,
     pub(crate) reserved: agent::Reserved,
     /// If this file exists, the node reserves resources for a master on its machine.
@@ -128,6 +129,7 @@ impl Settings {
             simulated_kubelet_dir,
             container_logs_dir,
             volumes_bytes: file.volumes_size.as_deref().map(size).transpose()?,
+            replicas: replicas(&file.replicas.unwrap_or_default())?,
             share: file.share.unwrap_or(1),
             reserved: reserved(&file.reserved.unwrap_or_default())?,
             master_config: master_config(config_path),
@@ -183,6 +185,33 @@ fn size(text: &str) -> Result<u64, Error> {
     let amount: Option<Quantity> = text.trim().parse().ok();
     let bytes = amount.and_then(|amount| u64::try_from(amount.to_bytes()).ok()).filter(|bytes| *bytes > 0);
     bytes.ok_or_else(|| Error::invalid(format!("volumesSize: invalid size {text:?}: use a quantity such as 200Gi")))
+}
+
+fn replicas(file: &ReplicasFile) -> Result<agent::ReplicaOptions, Error> {
+    /// DRBD accepts no higher rate.
+    const RATES: std::ops::RangeInclusive<u64> = 1 << 20..=4 << 30;
+    let mut options = agent::ReplicaOptions::default();
+    if let Some(text) = &file.sync_rate {
+        options.sync_rate = size(text).ok().filter(|bytes| RATES.contains(bytes)).ok_or_else(|| {
+            Error::invalid(format!(
+                "replicas.syncRate: invalid rate {text:?}: use bytes a second from 1Mi to 4Gi, such as 200Mi"
+            ))
+        })?;
+    }
+    match file.compare_every.as_deref().map(str::trim) {
+        None => {}
+        Some(text) if text.eq_ignore_ascii_case("never") => options.compare_every = None,
+        Some(text) => {
+            let parsed = objects::time::parse_duration(text).ok().and_then(|it| Duration::try_from(it).ok());
+            let interval = parsed.filter(|interval| interval.as_secs() > 0).ok_or_else(|| {
+                Error::invalid(format!(
+                    "replicas.compareEvery: invalid duration {text:?}: use hours, such as 168h, or never"
+                ))
+            })?;
+            options.compare_every = Some(interval);
+        }
+    }
+    Ok(options)
 }
 
 fn reserved(file: &ReservedFile) -> Result<agent::Reserved, Error> {
@@ -296,6 +325,21 @@ mod tests {
         }
         let lasting = |seconds| shutdown(&ShutdownFile { grace_seconds: Some(seconds), ..Default::default() });
         assert!(lasting(0).is_ok() && lasting(1470).is_ok() && lasting(1471).is_err() && lasting(u32::MAX).is_err());
+    }
+
+    #[test]
+    fn settings_of_replicas_are_parsed_or_refused_by_name() {
+        let parse = |rate: &str, every: &str| {
+            replicas(&ReplicasFile { sync_rate: Some(rate.into()), compare_every: Some(every.into()) })
+        };
+        assert_eq!(parse("60Mi", "720h").unwrap(), agent::ReplicaOptions::default());
+        assert_eq!(parse("1Gi", "Never").unwrap(), agent::ReplicaOptions { sync_rate: 1 << 30, compare_every: None });
+        for rate in ["60", "5Gi", "fast"] {
+            assert!(parse(rate, "1h").unwrap_err().to_string().contains("replicas.syncRate"), "{rate}");
+        }
+        for every in ["30d", "0s", "-1h", "7"] {
+            assert!(parse("1Mi", every).unwrap_err().to_string().contains("replicas.compareEvery"), "{every}");
+        }
     }
 
     #[test]

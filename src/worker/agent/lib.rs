@@ -63,7 +63,7 @@ pub use run::run;
 pub use runtime_class::DEFAULT_HANDLER_PODS;
 pub use shared_limits::SharedLimits;
 pub use shutdown::state::{MachineStop, ShutdownOptions};
-pub use volumes::MemoryFolders;
+pub use volumes::{MemoryFolders, ReplicaOptions};
 
 #[cfg(test)]
 mod scenarios;

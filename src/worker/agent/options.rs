@@ -26,6 +26,8 @@ pub struct Options {
     pub volumes_dir: Option<PathBuf>,
     /// The bytes that local volumes may take in all; `None` means half of the disk.
     pub volumes_bytes: Option<u64>,
+    /// The settings of replicated volumes.
+    pub replicas: volumes::ReplicaOptions,
     /// The folder in which storage drivers (CSI) look for the kubelet, `/var/lib/kubelet` as a rule.
     pub kubelet_dir: PathBuf,
     /// The directory in whose `pods` and `containers` log collectors find the logs, `/var/log` as a rule.
@@ -143,6 +145,7 @@ impl Options {
             memory_dir: Some(MemoryFolders::default()),
             volumes_dir: None,
             volumes_bytes: None,
+            replicas: volumes::ReplicaOptions::default(),
             listen,
             address,
             external_address: None,
@@ -184,6 +187,7 @@ impl Options {
             dir: self.dir.clone(),
             volumes_dir: self.volumes_dir.clone(),
             volumes_bytes: self.volumes_bytes,
+            replicas: self.replicas,
             share: self.share,
             kubelet_dir: self.kubelet_dir.clone(),
             to_agents: self.to_agents.clone(),

@@ -4,6 +4,7 @@ use crate::csi::Drivers;
 use crate::local::{LocalVolumes, Place};
 use crate::named_locks::NamedLocks;
 use crate::pod_folders::PodFolders;
+use crate::replicas::ReplicaOptions;
 use client::Client;
 use pods::events::{AgentEvent, EventRecorder};
 use runtime::PodRef;
@@ -25,6 +26,8 @@ pub struct Options {
     pub volumes_dir: Option<PathBuf>,
     /// The bytes that local volumes may take in all; `None` means half of the disk.
     pub volumes_bytes: Option<u64>,
+    /// The settings of replicas.
+    pub replicas: ReplicaOptions,
     /// How many nodes share this machine.
     pub share: u32,
     /// The folder in which storage drivers look for the kubelet.
@@ -52,6 +55,9 @@ pub struct Context {
     pub(crate) stops_replicas: watch::Sender<bool>,
     /// Has a receiver for each replica that is attached.
     pub(crate) attached_replicas: watch::Sender<()>,
+    pub(crate) replica_options: ReplicaOptions,
+    /// Held while a replica decides whether to start a comparison, so that the node runs one at a time.
+    pub(crate) starting_comparison: Mutex<()>,
     /// Whether no other node shares this machine.
     owns_machine: bool,
     /// One lock for the volume files of each pod, by uid.
@@ -99,7 +105,7 @@ impl Context {
         events: EventRecorder,
     ) -> Self {
         let drivers = Drivers::new(options.kubelet_dir);
-        let Options { node, to_agents, share, .. } = options;
+        let Options { node, to_agents, share, replicas, .. } = options;
         let unmounting = broadcast::Sender::new(16);
         Self {
             node,
@@ -113,6 +119,8 @@ impl Context {
             drbd: watch::Sender::default(),
             stops_replicas: watch::Sender::default(),
             attached_replicas: watch::Sender::default(),
+            replica_options: replicas,
+            starting_comparison: Mutex::default(),
             owns_machine: share <= 1,
             files: NamedLocks::default(),
         }

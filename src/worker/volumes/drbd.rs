@@ -14,12 +14,14 @@ use crate::programs::{run, run_locked};
 const PROC: &str = "/proc/drbd";
 /// The current UUID of new metadata. Its lowest bit is the role.
 const UUID_JUST_CREATED: u64 = 4;
-/// What a node receives in all its resynchronizations together, in KiB/s.
-const RESYNC_RATE: usize = 60 << 10;
+/// The lowest rate of a resynchronization that DRBD accepts, in KiB/s.
+const RATE_KIB_MIN: u64 = 250;
+/// While pods use the disk, DRBD slows a resynchronization down to this fraction of its rate.
+const BUSY_RATE_DIVISOR: u64 = 6;
 /// A silent peer is given up after 5 s, and one whose disk hangs after 30 s. The timeouts are in tenths of a second.
 const NET_OPTIONS: &str = "--protocol=C --cram-hmac-alg=sha256 --csums-alg=sha256 --ping-int=2 --ping-timeout=30 \
                            --timeout=60 --ko-count=5 --connect-int=2 --socket-check-timeout=5";
-const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --c-fill-target=1M --c-min-rate=10M";
+const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --c-fill-target=1M";
 
 /// A device in `/proc/drbd`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,8 +30,47 @@ pub(crate) struct Listed {
     pub status: Status,
     /// The progress of the resynchronization that it receives, in steps of ten.
     pub percent: Option<u8>,
-    /// Whether its bitmap marks any block as different from the peer's.
-    pub has_differences: bool,
+    /// Whether it compares all blocks with its peer's, in a comparison that this node has started.
+    pub is_comparing: bool,
+    /// How much its bitmap marks as different from the peer's.
+    pub differing_kib: u64,
+    /// Whether it has sent requests that the peer has not answered.
+    pub awaits_peer: bool,
+    /// What it has sent and received on this connection.
+    pub traffic_kib: u64,
+}
+
+/// The requests to a disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct DiskActivity {
+    /// How many were completed.
+    pub completed: u64,
+    /// Whether any is in progress.
+    pub is_busy: bool,
+}
+
+impl DiskActivity {
+    pub fn plus(self, other: Self) -> Self {
+        Self { completed: self.completed.wrapping_add(other.completed), is_busy: self.is_busy || other.is_busy }
+    }
+
+    /// Reads a block device's `stat` file, which the kernel's `Documentation/block/stat.rst` describes.
+    fn parse(stat: &str) -> Self {
+        const READS: usize = 0;
+        const WRITES: usize = 4;
+        const IN_FLIGHT: usize = 8;
+        const FLUSHES: usize = 15;
+        let field = |index| stat.split_whitespace().nth(index).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+        let completed = [READS, WRITES, FLUSHES].into_iter().map(field).fold(0, u64::wrapping_add);
+        Self { completed, is_busy: field(IN_FLIGHT) > 0 }
+    }
+}
+
+/// The requests of a DRBD device to its loop devices. Reads nothing from their disk.
+pub(crate) fn disk_activity(device: &str) -> DiskActivity {
+    let read = |name: &String| fs::read_to_string(format!("/sys/block/{}/stat", name.trim_start_matches("/dev/")));
+    let stats = related(device, "slaves").into_iter().filter_map(|name| read(&name).ok());
+    stats.map(|stat| DiskActivity::parse(&stat)).fold(DiskActivity::default(), DiskActivity::plus)
 }
 
 /// The version of this machine's DRBD. Loads no module.
@@ -107,9 +148,15 @@ fn parse(text: &str) -> BTreeMap<u32, Listed> {
                 peer_disk: disk_state(peer).filter(|peer| is_settled || *peer != DiskState::UpToDate),
                 has_new_generation: false,
             };
-            all.insert(minor, Listed { status, percent: (state == "SyncTarget").then_some(0), has_differences: false });
+            let percent = (state == "SyncTarget").then_some(0);
+            all.insert(minor, Listed { status, percent, is_comparing: state == "VerifyS", ..Listed::default() });
         } else if let Some(last) = all.values_mut().next_back() {
-            last.has_differences |= field("oos:").is_some_and(|kibibytes| kibibytes != "0");
+            let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+            if field(" ns:").is_some() {
+                last.differing_kib = number(" oos:");
+                last.awaits_peer = number(" pe:") > 0;
+                last.traffic_kib = number(" ns:").wrapping_add(number(" nr:"));
+            }
             // After a failed flush, DRBD only stops flushing.
             if field("wo:").is_some_and(|ordering| ordering != "f") {
                 last.status.disk = DiskState::Diskless;
@@ -191,8 +238,8 @@ impl Device {
         related(&self.path(), "slaves")
     }
 
-    /// Configures it on two loop devices. `is_new` initializes the metadata first.
-    pub async fn attach(&self, [data, metadata]: &[String; 2], is_new: bool) -> Result<(), String> {
+    /// Configures it on two loop devices. `is_new` initializes the metadata first. `rate` is as for [`Self::set_rate`].
+    pub async fn attach(&self, [data, metadata]: &[String; 2], is_new: bool, rate: u64) -> Result<(), String> {
         drbd_version().await?;
         if !Path::new(PROC).exists() {
             run("modprobe", &["drbd"]).await?;
@@ -205,8 +252,7 @@ impl Device {
         self.call("drbdmeta", &format!("--force {minor} v08 {metadata} flex-external {command}")).await?;
         self.setup(&format!("new-resource {resource} --on-no-data-accessible=suspend-io")).await?;
         self.setup(&format!("new-minor {resource} {minor} 0")).await?;
-        self.setup(&format!("attach {minor} {data} {metadata} flexible {DISK_OPTIONS} --c-max-rate={RESYNC_RATE}"))
-            .await
+        self.setup(&format!("attach {minor} {data} {metadata} flexible {DISK_OPTIONS} {}", rate_options(rate))).await
     }
 
     pub async fn remove(&self) -> Result<(), String> {
@@ -247,9 +293,16 @@ impl Device {
         self.setup(&format!("resize {} --assume-peer-has-space", self.minor)).await
     }
 
-    /// Gives it its part of the node's rate, among so many resynchronizations.
-    pub async fn share_rate(&self, among: usize) -> Result<(), String> {
-        self.setup(&format!("disk-options {} --c-max-rate={}", self.minor, RESYNC_RATE / among.max(1))).await
+    /// Limits its resynchronizations and comparisons, in bytes a second. Only on a secondary: this waits for pending writes.
+    pub async fn set_rate(&self, rate: u64) -> Result<(), String> {
+        self.setup(&format!("disk-options {} {}", self.minor, rate_options(rate))).await
+    }
+
+    /// Starts to compare all blocks with the peer's, or resumes that. Differences are marked in both bitmaps.
+    pub async fn compare(&self, addresses: [SocketAddr; 2]) -> Result<(), String> {
+        // A peer takes the algorithm over on an open connection. At the start of one, it would refuse a difference.
+        self.setup(&format!("net-options {} --verify-alg=sha256", ends(addresses))).await?;
+        self.setup(&format!("verify {}", self.minor)).await
     }
 
     /// Whether its metadata is as it was created, and whether it has a bitmap UUID.
@@ -271,6 +324,11 @@ impl Device {
     }
 }
 
+fn rate_options(bytes_per_second: u64) -> String {
+    let kib = (bytes_per_second >> 10).max(RATE_KIB_MIN);
+    format!("--c-max-rate={kib} --c-min-rate={}", kib / BUSY_RATE_DIVISOR)
+}
+
 fn ends(addresses: [SocketAddr; 2]) -> String {
     addresses.map(|address| format!("ipv{}:{address}", if address.is_ipv4() { 4 } else { 6 })).join(" ")
 }
@@ -284,7 +342,7 @@ mod tests {
         let listed = parse(
             "version: 8.4.11 (api:1/proto:86-101)\n\n\
              7800: cs:StandAlone ro:Primary/Unknown ds:UpToDate/DUnknown   s-----\n    ns:0 ep:1 wo:f oos:0\n\
-             7801: cs:SyncTarget ro:Secondary/Primary ds:Inconsistent/UpToDate C r-----\n    ns:0 ep:1 wo:f oos:4\n\
+             7801: cs:SyncTarget ro:Secondary/Primary ds:Inconsistent/UpToDate C r-----\n    ns:1 nr:2 pe:3 ep:1 wo:f oos:4\n\
              \t[=>...] sync'ed: 37.5% (4/8)K\n\
              7802: cs:Connected ro:Secondary/Primary ds:UpToDate/UpToDate C r----s\n    ns:0 ep:1 wo:d oos:0\n\
              7803: cs:Unconfigured\n\
@@ -306,7 +364,14 @@ mod tests {
             "false false Connecting Outdated None None",
         ];
         assert_eq!(Vec::from_iter(shown), expected);
-        assert_eq!([listed[&7800].has_differences, listed[&7801].has_differences], [false, true]);
+        let counters = |minor| (listed[minor].differing_kib, listed[minor].traffic_kib, listed[minor].awaits_peer);
+        assert_eq!([counters(&7800), counters(&7801)], [(0, 0, false), (4, 3, true)]);
+    }
+
+    #[test]
+    fn disk_activity_counts_reads_writes_and_flushes() {
+        let activity = DiskActivity::parse("  1 9 9 9  20 9 9 9  2 9 9  9 9 9 9  300 9\n");
+        assert_eq!(activity, DiskActivity { completed: 321, is_busy: true });
     }
 
     #[test]

@@ -6,7 +6,7 @@ use replica_model::{Phase, Replication};
 use serde_json::{Value, json};
 
 use crate::claims::provisioning::only_on;
-use crate::claims::{NODE_LABEL, REPLICAS, is_local};
+use crate::claims::{DATA_FINALIZER, DRIVER, NODE_LABEL, REPLICAS, is_local};
 
 /// The annotation of a volume with its [`Replication`] as JSON. Only masters write it.
 pub const REPLICATION: &str = "volumes.barque/replication";
@@ -76,6 +76,35 @@ pub fn make_local(volume: &mut Value) {
         }
     }
     volume["spec"]["nodeAffinity"] = only_on(&[metadata["labels"][NODE_LABEL].as_str().unwrap_or_default()]);
+}
+
+/// The handle under which a node keeps a replica's image among its deleted volumes.
+pub fn replaced_handle(handle: &str) -> String {
+    format!("{handle}-replica")
+}
+
+/// A local volume with the image that `node` has kept of a replicated volume, reserved for the claim `claim_name` in the
+/// same namespace. `None` for a volume without a claim.
+pub fn replaced_volume(volume: &PersistentVolume, node: &str, claim_name: &str) -> Option<Value> {
+    let spec = volume.spec.as_ref()?;
+    let source = spec.csi.as_ref()?;
+    let handle = replaced_handle(&source.volume_handle);
+    Some(json!({
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": {"name": handle, "labels": {NODE_LABEL: node}, "finalizers": [DATA_FINALIZER]},
+        "spec": {
+            "capacity": spec.capacity,
+            "accessModes": spec.access_modes,
+            "persistentVolumeReclaimPolicy": spec.persistent_volume_reclaim_policy,
+            "storageClassName": spec.storage_class_name,
+            "volumeMode": spec.volume_mode,
+            "mountOptions": spec.mount_options,
+            "claimRef": {"namespace": spec.claim_ref.as_ref()?.namespace, "name": claim_name},
+            "csi": {"driver": DRIVER, "volumeHandle": handle, "fsType": source.fs_type},
+            "nodeAffinity": only_on(&[node]),
+        },
+    }))
 }
 
 /// Whether an update of a volume changes what only [`store`] may.

@@ -105,9 +105,14 @@ pub(super) async fn check_ext4(image: &Path, device: &str, force: bool) -> Resul
     }
     // Bit 4: errors were left uncorrected. Other failures show at the mount.
     if checked.code > 0 && checked.code & 4 != 0 {
+        // A write to a replica's image would bypass DRBD, and the two copies would differ.
+        let remedy = if image.with_extension("drbd").exists() {
+            "copy the file, and run e2fsck on its /dev/drbd device, never on the file itself"
+        } else {
+            "copy the file and run e2fsck on it"
+        };
         return Err(format!(
-            "the file system in {shown} is corrupted, and a repair may lose data ({output} {errors}): copy the file and run \
-             e2fsck on it"
+            "the file system in {shown} is corrupted, and a repair may lose data ({output} {errors}): {remedy}"
         ));
     }
     Ok(None)

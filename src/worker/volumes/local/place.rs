@@ -61,7 +61,12 @@ impl Place {
         if !self.is_marked || self.path.join(MARKER).is_file() {
             return Ok(());
         }
-        Err(format!("volumes directory {} not found: check that its disk is mounted", self.path.display()))
+        Err(format!(
+            "volumes directory {} not found: check that its disk is mounted. If the disk was replaced, delete {} and \
+             restart the agent",
+            self.path.display(),
+            self.data_dir.join(RECORD).display()
+        ))
     }
 }
 
@@ -94,5 +99,10 @@ mod tests {
         assert!(place.check().is_err() && open().check().unwrap_err().contains("check that its disk is mounted"));
         assert!(!disk.path().join("c").exists(), "nothing is made in its place");
         Place::own(data.path()).check().unwrap();
+
+        let record = data.path().join(RECORD);
+        assert!(open().check().unwrap_err().contains(&format!("delete {} and restart", record.display())));
+        fs::remove_file(record).unwrap();
+        open().check().unwrap();
     }
 }

@@ -12,6 +12,7 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use base::blocking;
+use placement::claims::replicas;
 use tokio::sync::watch;
 
 use super::mapper::Mapped;
@@ -136,15 +137,19 @@ impl ReplicaFiles {
         .await
     }
 
-    /// Removes the metadata. Unless it is kept, the image goes to the deleted volumes, under a name that nothing restores.
+    /// Removes the metadata. Unless it is kept, the image goes to the deleted volumes, where `barque volume recover` finds it.
     pub async fn delete(&self, keeps_image: bool) -> Result<(), String> {
         let _guard = self.volumes.lock(&self.name).lock_owned().await;
         let ([image, metadata], folder) = (self.paths(), self.folder().to_owned());
-        let deleted = image::path(&folder.join(deleted::FOLDER), &format!("{}-replica", self.name));
+        let deleted = self.replaced_image();
         let removed = blocking(move || {
             if !keeps_image && image.exists() {
                 fs::create_dir_all(folder.join(deleted::FOLDER))?;
                 File::open(&image)?.set_modified(SystemTime::now())?;
+                // An earlier one keeps its day, under another name.
+                if let Ok(earlier) = fs::metadata(&deleted) {
+                    fs::rename(&deleted, deleted.with_extension(format!("{}.img", earlier.mtime())))?;
+                }
                 fs::rename(image, deleted)?;
             }
             if metadata.exists() {
@@ -153,6 +158,16 @@ impl ReplicaFiles {
             File::open(folder)?.sync_all()
         });
         removed.await.map(|()| self.notify())
+    }
+
+    /// Where [`Self::delete`] keeps the image.
+    pub fn replaced_image(&self) -> PathBuf {
+        image::path(&self.folder().join(deleted::FOLDER), &replicas::replaced_handle(&self.name))
+    }
+
+    /// Whether the disk has space for a second image of this size.
+    pub fn has_space_for(&self, bytes: u64) -> bool {
+        image::free_bytes(self.folder()).is_ok_and(|free| free > bytes.saturating_add(metadata_bytes(bytes)))
     }
 
     /// Makes the metadata of a detached replica blank.
@@ -166,7 +181,7 @@ impl ReplicaFiles {
     }
 
     /// Configures the device. Its loop devices free themselves with it.
-    pub async fn attach(&self, device: &Device) -> Result<(), String> {
+    pub async fn attach(&self, device: &Device, rate: u64) -> Result<(), String> {
         let _guard = self.volumes.lock(&self.name).lock_owned().await;
         let ([image, metadata], raw) = (self.paths(), self.raw(0));
         let mut superblock = vec![0; BLANK.len()];
@@ -174,7 +189,7 @@ impl ReplicaFiles {
             .and_then(|file| file.read_exact_at(&mut superblock, 0))
             .map_err(|error| format!("failed to read {}: {error}", metadata.display()))?;
         let loops = [image::attach(&image, &raw).await?, image::attach(&metadata, &raw).await?];
-        let attached = device.attach(&loops, superblock == BLANK).await;
+        let attached = device.attach(&loops, superblock == BLANK, rate).await;
         for one in &loops {
             image::detach(one).await?;
         }

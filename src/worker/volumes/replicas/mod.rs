@@ -1,12 +1,20 @@
 //! This node's replicas of volumes: one task for each, which wakes when its PersistentVolume or a DRBD device changes.
 //! See `docs/design/replicated-volumes.md`.
 
+mod comparison;
+mod devices;
 mod host;
+mod messages;
+mod options;
+mod read_test;
 mod replica;
 mod saved;
+mod sockets;
+mod users;
+mod watchdog;
 mod worker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,20 +24,20 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use placement::claims::replicas;
-use replica_model::api::{Message, Report};
+use replica_model::api::Report;
 use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::drbd;
 use crate::local::LocalVolume;
 use crate::reclaim::watch_volumes;
+use devices::{Devices, POLL_INTERVAL, Silences};
 pub use host::ReplicaHost;
+pub use options::ReplicaOptions;
 use replica::Replica;
 use worker::{CHECK_INTERVAL, Hint, Worker};
 
-/// How often `/proc/drbd` is read while the node has replicas.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a machine without DRBD is checked again.
+/// How often a machine without DRBD is checked again, and the saved states are listed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a shutdown waits for the devices to be removed.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
@@ -42,20 +50,24 @@ pub(crate) async fn run(
     floor: RevisionFloor,
     stopping: Stopping,
 ) {
-    let on_disk = || context.local.folder().map(saved::names).unwrap_or_default();
-    while context.drbd.borrow().is_none() && on_disk().is_empty() {
+    while context.drbd.borrow().is_none() && list_saved(&context).await.is_empty() {
         tokio::time::sleep(PROBE_INTERVAL).await;
         context.probe_drbd().await;
     }
     let lists = [primaries, watch_volumes(&context, replicas::SECONDARY_LABEL, floor, &stopping)];
     let [mut first, mut second] = lists.each_ref().map(Reflector::subscribe);
     let (mut workers, mut running) = (BTreeMap::<String, watch::Sender<Hint>>::new(), FuturesUnordered::new());
-    let (mut devices, mut stops) = (Arc::default(), context.stops_replicas.subscribe());
+    let mut devices = Arc::<Devices>::default();
+    let mut silences = Silences::default();
+    let mut stops = context.stops_replicas.subscribe();
+    // The listing runs beside the workers, because a hung disk can block it.
+    let mut on_disk = BTreeSet::<String>::new();
+    let mut listing = FuturesUnordered::new();
     let (mut probes, mut ticks) = (tokio::time::interval(PROBE_INTERVAL), tokio::time::interval(POLL_INTERVAL));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let (mut names, mut revisions) =
-            (BTreeMap::from_iter(on_disk().into_iter().map(|it| (it.clone(), it))), BTreeMap::new());
+            (BTreeMap::from_iter(on_disk.iter().map(|it| (it.clone(), it.clone()))), BTreeMap::new());
         for list in lists.iter().map(Reflector::snapshot) {
             for (name, volume) in list.objects.iter() {
                 let Some(Ok(local)) = LocalVolume::of(volume) else { continue };
@@ -80,20 +92,41 @@ pub(crate) async fn run(
         let device_change = async {
             loop {
                 ticks.tick().await;
-                if let Some(found) = drbd::devices().ok().filter(|found| *found != *devices) {
+                if let Some(found) = drbd::devices().ok().map(|listed| silences.update(&listed))
+                    && found != *devices
+                {
                     return found;
                 }
             }
         };
         tokio::select! {
-            Some(name) = running.next() => drop(workers.remove(&name)),
+            Some(name) = running.next() => {
+                workers.remove(&name);
+                on_disk.remove(&name);
+                listing.clear();
+                listing.push(list_saved(&context));
+            }
+            Some(names) = listing.next() => on_disk = names,
             found = device_change, if !workers.is_empty() => devices = Arc::new(found),
             Ok(()) = first.changed() => {}
             Ok(()) = second.changed() => {}
             Ok(()) = stops.changed() => {}
-            _ = probes.tick(), if context.drbd.borrow().is_none() => context.probe_drbd().await,
+            _ = probes.tick() => {
+                if listing.is_empty() {
+                    listing.push(list_saved(&context));
+                }
+                if context.drbd.borrow().is_none() {
+                    context.probe_drbd().await;
+                }
+            }
         }
     }
+}
+
+/// The handles of the volumes that have a saved state on this node.
+async fn list_saved(context: &Context) -> BTreeSet<String> {
+    let local = context.local.clone();
+    BTreeSet::from_iter(base::blocking(move || local.folder().map(saved::names)).await.unwrap_or_default())
 }
 
 /// Runs the replica with the handle `name`, and returns that.
@@ -105,29 +138,23 @@ async fn serve(
     hints: watch::Receiver<Hint>,
 ) -> String {
     match Replica::open(context, host, &name, &volume).await {
-        Ok(replica) => Worker::new(replica).run(hints).await,
+        Ok(replica) => {
+            let watchdog = replica.watchdog();
+            tokio::select! {
+                () = Box::pin(Worker::new(replica).run(hints)) => {}
+                never = Box::pin(watchdog.run()) => match never {},
+            }
+        }
         Err(error) => {
             tracing::warn!(volume, error, "failed to open a replica, retrying");
-            let _ = report_failure(context, volume, error).await;
+            let replace = |report: &mut Report| *report = Report { failure: Some(error), ..Report::default() };
+            let _ = messages::amend_report(context, &volume, replace).await;
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
     // A watch may still show a volume that is gone.
     tokio::time::sleep(POLL_INTERVAL).await;
     name
-}
-
-/// Reports a replica without a saved state. Restored masters would take that for having no newer record, so they get none.
-async fn report_failure(context: &Context, volume: String, error: String) -> Result<(), String> {
-    let report = Some(Report { failure: Some(error), ..Report::default() });
-    let message = Message { volume, report, ..Message::default() };
-    let answer = worker::send(context, &message).await?;
-    if let Some(found) =
-        answer.volume.as_ref().and_then(replicas::active).filter(|it| it.record.is_verified(answer.epoch))
-    {
-        worker::send(context, &Message { uid: found.uid, epoch: answer.epoch, ..message }).await?;
-    }
-    Ok(())
 }
 
 /// Detaches all replicas for a shutdown of the machine, so that only changes are copied after the next boot.

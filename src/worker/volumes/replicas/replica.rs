@@ -5,21 +5,22 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::blocking;
 use replica_model::api::PORTS;
 use replica_model::drbd::{Connection, DiskState, Status};
-use replica_model::{Action, LocalState, Record, Request, Version};
-use tokio::sync::oneshot;
+use replica_model::{Action, LocalState, Phase, Record, Request, Version};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::host::ReplicaHost;
 use super::saved::{self, Saved};
-use crate::claimed::ClaimedVolumes;
+use super::users::Users;
+use super::watchdog::{DiskWatch, Watchdog};
 use crate::context::Context;
-use crate::drbd::{self, Device};
+use crate::drbd::{self, Device, DiskActivity};
 use crate::local::ReplicaFiles;
 
 /// How long a primary waits for its peer before it asks for a new pairing.
@@ -33,12 +34,18 @@ pub(super) struct Replica {
     pub host: Arc<dyn ReplicaHost>,
     pub files: ReplicaFiles,
     pub device: Device,
-    /// As it is on disk.
+    pub users: Arc<Users>,
+    /// As it is on disk, except for what [`Self::save_or_remember`] could not write.
     pub saved: Saved,
+    /// Why the last write of the saved state has failed.
+    pub write_error: Option<String>,
+    /// Why the machine has no usable DRBD.
+    pub drbd_error: Option<String>,
+    pub disk: watch::Sender<DiskWatch>,
     path: PathBuf,
+    /// When the saved state was last written, with or without success.
+    written_at: Instant,
     connecting_since: Option<Instant>,
-    /// Counts the containers that were starting when the device was withdrawn.
-    starting: Option<Weak<str>>,
     /// The size that this process has given to the loop devices.
     pub extended_to: u64,
     /// The result of an unmount that is in progress.
@@ -64,15 +71,20 @@ impl Replica {
         });
         let (saved, lock, boot) =
             opened.await.map_err(|error| format!("failed to open {}: {error}", path.display()))?;
+        let files = ReplicaFiles { volumes: context.local.clone(), name: name.to_owned() };
         let mut replica = Self {
             context: context.clone(),
             host: host.clone(),
-            files: ReplicaFiles { volumes: context.local.clone(), name: name.to_owned() },
+            users: Arc::new(Users::new(context.clone(), host.clone(), files.clone())),
+            files,
             device: Device { minor: saved.port, lock },
             saved,
+            write_error: None,
+            drbd_error: None,
+            disk: watch::Sender::default(),
             path,
+            written_at: Instant::now(),
             connecting_since: None,
-            starting: None,
             extended_to: 0,
             unmounting: None,
         };
@@ -82,21 +94,63 @@ impl Replica {
         Ok(replica)
     }
 
+    pub fn watchdog(&self) -> Watchdog {
+        let [image, _] = self.files.paths();
+        Watchdog {
+            context: self.context.clone(),
+            users: self.users.clone(),
+            disk: self.disk.clone(),
+            volume: self.saved.volume.clone(),
+            device: self.device.path(),
+            image,
+        }
+    }
+
     /// Changes the saved state, first on disk.
     pub async fn save(&mut self, change: impl FnOnce(&mut Saved)) -> Result<(), String> {
         let mut next = self.saved.clone();
         change(&mut next);
+        if next == self.saved && self.write_error.is_none() {
+            return Ok(());
+        }
         Box::pin(self.write(next)).await
     }
 
-    async fn write(&mut self, mut next: Saved) -> Result<(), String> {
-        if next != self.saved || !self.path.exists() {
-            next.sequence += 1;
-            let path = self.path.clone();
-            let written = blocking(move || next.write(&path).map(|()| next)).await;
-            self.saved = written.map_err(|error| format!("failed to write {}: {error}", self.path.display()))?;
+    /// As [`Self::save`], for the steps of stepping down, which must work on a failed disk too. If the agent restarts
+    /// without such a change, it repeats the step, or takes the attachment for crashed.
+    async fn save_or_remember(&mut self, change: impl Fn(&mut Saved)) {
+        if self.save(&change).await.is_err() {
+            change(&mut self.saved);
         }
+    }
+
+    /// Checks that the disk accepts writes, by writing the saved state again unless that was tried within `max_age`.
+    /// Also writes the file again if somebody has deleted it.
+    pub async fn check_disk(&mut self, max_age: Duration) -> Result<(), String> {
+        if self.written_at.elapsed() >= max_age || self.write_error.is_none() && !self.path.exists() {
+            return Box::pin(self.write(self.saved.clone())).await;
+        }
+        self.write_error.clone().map_or(Ok(()), Err)
+    }
+
+    async fn write(&mut self, mut next: Saved) -> Result<(), String> {
+        next.sequence += 1;
+        let path = self.path.clone();
+        self.note_saving(true);
+        let written = blocking(move || next.write(&path).map(|()| next)).await;
+        self.note_saving(false);
+        self.written_at = Instant::now();
+        let written = written.map_err(|error| format!("failed to write {}: {error}", self.path.display()));
+        self.write_error = written.as_ref().err().cloned();
+        self.saved = written?;
         Ok(())
+    }
+
+    fn note_saving(&self, is_busy: bool) {
+        self.disk.send_if_modified(|disk| {
+            disk.saves = DiskActivity { completed: disk.saves.completed + u64::from(!is_busy), is_busy };
+            false
+        });
     }
 
     /// Removes the saved state.
@@ -104,22 +158,29 @@ impl Replica {
         fs::remove_file(&self.path).map_err(|error| format!("failed to remove {}: {error}", self.path.display()))
     }
 
-    /// The uids of this node's pods that have the volume.
-    pub async fn users(&self) -> Result<Vec<String>, String> {
-        let (folders, name) = (self.context.folders.clone(), self.files.name.clone());
-        blocking(move || ClaimedVolumes::users(&folders, &name)).await
-    }
-
     fn status(&self) -> Result<Option<Status>, String> {
         Ok(drbd::devices()?.get(&self.device.minor.into()).map(|listed| listed.status))
     }
 
     pub async fn observe(&mut self, record: &Record) -> Result<LocalState, String> {
-        let (mut device, mut is_blank, stamps) = (self.status()?, false, self.files.stamps()?);
+        let mut device = self.status()?;
+        let mut is_blank = false;
+        let stamps = match self.files.stamps() {
+            // A failed disk must not keep the node from removing the device.
+            Err(_) if device.is_some() => self.saved.stamps,
+            stamps => stamps?,
+        };
         // Somebody has removed the device: its attachment has ended, and not cleanly.
         if device.is_none() && self.saved.is_attached {
             self.files.withdraw();
-            self.save(|it| (it.attachment, it.is_attached, it.is_published) = (new_attachment(), false, false)).await?;
+            self.end_attachment().await;
+            self.save_or_remember(|it| it.is_published = false).await;
+        }
+        let needs_device =
+            device.is_none() && record.phase != Phase::Retired && record.replica(&self.context.node).is_some();
+        self.drbd_error = if needs_device { drbd::drbd_version().await.err() } else { None };
+        if self.saved.is_incomplete && device.is_some_and(|device| device.disk > DiskState::Inconsistent) {
+            self.save_or_remember(|it| it.is_incomplete = false).await;
         }
         let pairing = self.saved.connection.map(|(pairing, _)| pairing);
         // Only these decisions depend on the UUIDs, which take a process to read.
@@ -143,12 +204,16 @@ impl Replica {
             device,
             is_published: self.saved.is_published,
             has_connect_timed_out: self.connecting_since.is_some_and(|since| since.elapsed() > CONNECT_TIMEOUT),
-            is_stopping: *self.context.stops_replicas.borrow(),
+            is_stopping: *self.context.stops_replicas.borrow() || self.disk.borrow().deposed_by > Some(record.version),
+            has_drbd: self.drbd_error.is_none(),
+            avoids_peer: false,
+            connected_attachments: self.saved.connected_attachments,
         })
     }
 
     /// Carries out what an action does on this machine, except for [`Action::Connect`].
     pub async fn perform(&mut self, action: Action, local: &LocalState) -> Result<(), String> {
+        let rate = self.context.replica_options.sync_rate;
         match action {
             Action::Request(Request::TakeOver) => {
                 let synced = sync(self.device.loops()).await;
@@ -159,26 +224,28 @@ impl Replica {
             }
             Action::Request(_) | Action::Connect(_) => Ok(()),
             Action::Create => {
+                self.save(|it| it.is_incomplete = true).await?;
                 self.files.create(self.saved.bytes).await?;
                 self.save(|it| it.stamps = None).await
             }
             Action::Delete => self.files.delete(false).await,
+            Action::SetAside => {
+                self.detach(false).await?;
+                self.files.delete(false).await
+            }
             Action::Attach => {
                 let stamps = self.files.stamps()?;
                 self.save(|it| (it.last_clean, it.stamps, it.is_attached) = (None, stamps, true)).await?;
-                self.files.attach(&self.device).await
+                self.files.attach(&self.device, rate).await
             }
             Action::Detach => self.detach(local.has_data).await,
             Action::Reset => {
                 self.device.remove().await?;
                 self.files.wipe().await?;
-                self.files.attach(&self.device).await
+                self.files.attach(&self.device, rate).await
             }
             Action::Outdate => self.device.outdate().await,
-            Action::Disconnect => {
-                let (_, addresses) = self.saved.connection.ok_or("another program has connected its device")?;
-                self.device.disconnect(addresses).await
-            }
+            Action::Disconnect => self.device.disconnect(self.connected_addresses()?).await,
             Action::Promote => self.device.promote().await,
             Action::Demote => {
                 self.unmount().await?;
@@ -192,7 +259,11 @@ impl Replica {
                 Ok(())
             }
             Action::Publish => self.save(|it| it.is_published = true).await,
-            Action::Unpublish => self.unpublish().await,
+            Action::Unpublish => {
+                self.users.kill().await?;
+                self.save_or_remember(|it| it.is_published = false).await;
+                Ok(())
+            }
         }
     }
 
@@ -203,8 +274,31 @@ impl Replica {
         secret: &str,
         discards: bool,
     ) -> Result<(), String> {
+        // DRBD listens only while it connects, so another program can have taken the port. It would only log that.
+        let [own, _] = addresses;
+        if TcpListener::bind(own).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+            return Err(format!(
+                "another program listens on its port {own}: stop that program, which `ss -ltnp` names"
+            ));
+        }
         self.save(|it| it.connection = Some((pairing, addresses))).await?;
         self.device.connect(addresses, secret, discards).await
+    }
+
+    /// The addresses of its last connection: its own and the peer's.
+    pub fn connected_addresses(&self) -> Result<[SocketAddr; 2], String> {
+        let (_, addresses) = self.saved.connection.ok_or("another program has connected its device")?;
+        Ok(addresses)
+    }
+
+    async fn end_attachment(&mut self) {
+        let attachment = new_attachment();
+        let end = |saved: &mut Saved| {
+            saved.attachment = attachment;
+            saved.last_clean = None;
+            saved.is_attached = false;
+        };
+        self.save_or_remember(end).await;
     }
 
     fn has_disk(&self) -> Result<bool, String> {
@@ -213,9 +307,10 @@ impl Replica {
 
     async fn detach(&mut self, has_data: bool) -> Result<(), String> {
         let ended = self.saved.attachment;
-        self.save(|it| (it.attachment, it.last_clean, it.is_attached) = (new_attachment(), None, false)).await?;
+        self.end_attachment().await;
         // When DRBD reads a bitmap whose length is a multiple of 64 bits, it clears the last 64 (`bm_count_bits`).
-        let needs_bitmap = drbd::devices()?.get(&self.device.minor.into()).is_some_and(|listed| listed.has_differences);
+        let needs_bitmap =
+            drbd::devices()?.get(&self.device.minor.into()).is_some_and(|listed| listed.differing_kib > 0);
         let is_intact = has_data && !needs_bitmap && sync(self.device.loops()).await.is_ok() && self.has_disk()?;
         if self.status()?.is_some() {
             self.device.remove().await?;
@@ -226,19 +321,6 @@ impl Replica {
             self.save(|it| (it.last_clean, it.stamps) = (Some(ended), stamps)).await?;
         }
         Ok(())
-    }
-
-    async fn unpublish(&mut self) -> Result<(), String> {
-        self.starting = self.files.withdraw().or(self.starting.take());
-        // Read first: a container that starts during the loop could be missed.
-        let is_starting = self.starting.as_ref().is_some_and(|starting| starting.strong_count() > 0);
-        for uid in self.users().await? {
-            self.host.kill(&uid).await?;
-        }
-        if is_starting {
-            return Err("a container is still starting with the volume".to_owned());
-        }
-        self.save(|it| it.is_published = false).await
     }
 
     /// Runs in a task of its own: it blocks if DRBD suspends the device meanwhile, and only this worker can resume that.

@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use replica_model::{Record, Version};
+use replica_model::api::Comparison;
+use replica_model::{Attachments, Record, Version};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -49,6 +50,14 @@ pub(super) struct Saved {
     pub stamps: Option<[Stamp; 2]>,
     /// The last pairing for which it has connected, with its own address and the peer's.
     pub connection: Option<(Version, [SocketAddr; 2])>,
+    /// See [`replica_model::LocalState::connected_attachments`].
+    pub connected_attachments: Option<Attachments>,
+    /// Whether the image was created empty, and no synchronization has completed it.
+    pub is_incomplete: bool,
+    /// When it was first a current secondary, in Unix seconds. The first comparison is due one interval later.
+    pub first_in_sync: Option<i64>,
+    /// The last comparison that it has completed.
+    pub comparison: Option<Comparison>,
 }
 
 pub(super) fn path(folder: &Path, name: &str) -> PathBuf {

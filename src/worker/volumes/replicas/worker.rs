@@ -3,28 +3,32 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use client::Call;
-use http::Method;
-use k8s_openapi::api::core::v1::PersistentVolume;
-use placement::claims::{self, replicas};
-use replica_model::api::{Answer, EXCHANGE, Message, Report};
+use placement::claims::replicas;
+use replica_model::api::{DiskFault, Message, Report};
 use replica_model::drbd::{Connection, DiskState};
-use replica_model::{Action, LocalState, Phase, REBUILD_AFTER, Record, Request, Version, decide, has_lost_data};
-use serde_json::{Value, json};
+use replica_model::{
+    Action, Attachments, Link, LocalState, Phase, REBUILD_AFTER, Record, Request, Version, decide, has_lost_data,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::comparison::Comparer;
+use super::devices::Devices;
+use super::messages::{learn, send};
+use super::read_test::ReadTest;
 use super::replica::Replica;
 use super::saved::Saved;
-use crate::context::Context;
-use crate::drbd::{self, Listed};
-use crate::local::{LocalVolume, ReplicaFiles};
+use super::sockets;
+use super::watchdog::describe_stall;
+use crate::drbd;
 
 /// How often an idle replica's files are checked, and a failed creation or attachment is retried.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
-/// Short, because writes may be suspended while a dead master is asked.
-const EXCHANGE_DEADLINE: Duration = Duration::from_secs(3);
+/// How often the disk of an attached replica gets a write, so that its failure is noticed while pods write nothing.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How recently the disk must have accepted a write before the node asks for a record that it then has to save.
+const DISK_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 /// How often the record is read while no watch shows the volume.
 const READ_INTERVAL: Duration = Duration::from_secs(60);
 /// How long steps fail before that is reported. A device stays busy for a moment after its pods were killed.
@@ -38,7 +42,7 @@ const FAILURE_CHARS_MAX: usize = 400;
 pub(super) struct Hint {
     /// The epoch and the resource version in which a watch shows the volume.
     pub revision: Option<(u64, String)>,
-    pub devices: std::sync::Arc<std::collections::BTreeMap<u32, Listed>>,
+    pub devices: std::sync::Arc<Devices>,
     pub is_stopping: bool,
 }
 
@@ -52,6 +56,8 @@ enum Next {
 pub(super) struct Worker {
     replica: Replica,
     memory: Memory,
+    /// The zero of the times of [`Memory::link`].
+    started: Instant,
 }
 
 /// What a worker need not save.
@@ -77,6 +83,17 @@ struct Memory {
     not_before: Option<Instant>,
     /// Whether the disk has failed since the replicas were last in sync.
     has_disk_failed: bool,
+    /// Whether DRBD has given up the disk, and it has not worked since.
+    is_disk_detached: bool,
+    /// See [`replica_model::Replication::ends_pairing`].
+    ends_pairing: bool,
+    link: Link,
+    /// The attachments in which the secondary has begun to connect, until it is connected.
+    connecting_attachments: Option<Attachments>,
+    read_test: Option<ReadTest>,
+    comparer: Comparer,
+    /// Whether a comparison has found differences, which only a new connection copies.
+    has_differences: bool,
     /// Whether the device of a retired primary is being removed.
     is_released: bool,
     /// Among how many devices its rate is shared.
@@ -88,13 +105,19 @@ struct Memory {
 
 impl Worker {
     pub fn new(replica: Replica) -> Self {
-        Self { replica, memory: Memory::default() }
+        Self { replica, memory: Memory::default(), started: Instant::now() }
     }
 
     /// Runs until the volume is gone.
     pub async fn run(mut self, mut hints: watch::Receiver<Hint>) {
         let mut revision = None;
+        let mut disk = self.replica.disk.subscribe();
         loop {
+            // The watchdog may have changed the report.
+            if disk.has_changed().unwrap_or(false) {
+                disk.mark_unchanged();
+                self.memory.answered = None;
+            }
             let hint = hints.borrow_and_update().clone();
             let is_changed = std::mem::replace(&mut revision, hint.revision.clone()) != hint.revision;
             self.memory.answered.take_if(|at| is_changed || revision.is_none() && at.elapsed() > READ_INTERVAL);
@@ -117,12 +140,14 @@ impl Worker {
                             error,
                             "failed to exchange records, retrying"
                         );
-                        pause = RETRY;
+                        pause = if self.replica.write_error.is_some() { DISK_CHECK_AGE_MAX } else { RETRY };
                     }
                 }
             }
-            if let Ok(Err(_)) = tokio::time::timeout(pause, hints.changed()).await {
-                return;
+            tokio::select! {
+                changed = hints.changed() => if changed.is_err() { return },
+                Ok(()) = disk.changed() => self.memory.answered = None,
+                () = tokio::time::sleep(pause) => {}
             }
         }
     }
@@ -135,7 +160,10 @@ impl Worker {
         }
         let since = known.map_or_else(Instant::now, |(_, since)| since);
         self.memory.failure = Some((error.chars().take(FAILURE_CHARS_MAX).collect(), since));
-        self.memory.report.get_or_insert_default().failure = self.lasting_failure();
+        let mut report = self.memory.report.take().unwrap_or_default();
+        report.failure = self.lasting_failure();
+        self.describe_disk(&mut report);
+        self.memory.report = Some(report);
         if since.elapsed() > PATIENCE { CHECK_INTERVAL } else { RETRY }
     }
 
@@ -144,11 +172,16 @@ impl Worker {
     }
 
     async fn step(&mut self, hint: &Hint) -> Result<Next, String> {
-        // Writes the file again if somebody has deleted it. A failure must not keep a deposed primary from stepping down.
-        let _ = self.replica.save(|_| ()).await;
+        let needs_check = self.replica.saved.is_attached || self.replica.write_error.is_some();
+        // A failure is reported, and must not keep a deposed primary from stepping down.
+        let _ = self.replica.check_disk(if needs_check { DISK_CHECK_INTERVAL } else { Duration::MAX }).await;
         let Some(record) = self.replica.saved.record.clone() else { return self.rest() };
         let node = self.replica.context.node.clone();
         let (mut local, is_primary) = (self.replica.observe(&record).await?, record.primary.node == node);
+        self.memory.is_disk_detached |= local.device.is_some_and(|device| device.disk == DiskState::Diskless);
+        self.follow_link(&record, &mut local).await;
+        self.update_read_test(&record, &local);
+        local.avoids_peer = self.avoids_peer(&record);
         self.update_report(&record, &local, hint);
         // The last report lets the secondary take over without waiting for missed heartbeats.
         if hint.is_stopping && local.device.is_none() && self.memory.attached.is_some() {
@@ -166,14 +199,17 @@ impl Worker {
                 return self.rest();
             }
             // Pods keep the device until they stop. A pod is recorded before it mounts, so it is seen here or has to wait.
-            (Phase::Retired, Some(_)) if !self.memory.is_released && self.replica.users().await?.is_empty() => {
+            (Phase::Retired, Some(_)) if !self.memory.is_released && self.replica.users.list().await?.is_empty() => {
                 self.replica.files.withdraw();
-                self.memory.is_released = self.replica.users().await?.is_empty();
+                self.memory.is_released = self.replica.users.list().await?.is_empty();
             }
             (Phase::Adopting, None) if is_primary && !local.has_data => return self.adopt().await,
             // It has kept the device of a retired record. Its pods get their grace period.
             (Phase::Adopting, Some(it))
-                if is_primary && local.is_published && !it.is_suspended && !self.replica.users().await?.is_empty() =>
+                if is_primary
+                    && local.is_published
+                    && !it.is_suspended
+                    && !self.replica.users.list().await?.is_empty() =>
             {
                 self.replica.files.withdraw();
                 return Ok(Next::Wait(RETRY));
@@ -181,9 +217,13 @@ impl Worker {
             _ => {}
         }
         local.is_stopping |= record.phase == Phase::Retired && (self.memory.is_released || !local.is_published);
-        let action =
-            decide(&node, &record, &local).or_else(|| self.needs_new_connection(&local).then_some(Action::Disconnect));
-        if local.is_published && action != Some(Action::Unpublish) {
+        let mut action = decide(&node, &record, &local);
+        if action.is_none() && (self.needs_new_connection(&local) || self.find_stalled_link(hint).await) {
+            action = Some(Action::Disconnect);
+        }
+        // The watchdog may have withdrawn the device since the decision.
+        let is_deposed = self.replica.disk.borrow().deposed_by > Some(record.version);
+        if local.is_published && action != Some(Action::Unpublish) && !is_deposed {
             self.replica.files.publish(&self.replica.device);
         }
         // The secondary disconnects in order to take over. A fence would make its copy stale instead.
@@ -194,9 +234,71 @@ impl Worker {
             return Ok(Next::Wait(RETRY));
         }
         match action {
-            Some(action) => self.act(action, &local, is_primary).await,
+            Some(action) => self.act(action, &record, &local).await,
             None => self.idle(&record, &local, hint).await,
         }
+    }
+
+    /// Updates the history of the link, and the attachments in which a resynchronization can resume.
+    async fn follow_link(&mut self, record: &Record, local: &mut LocalState) {
+        let is_primary = record.primary.node == self.replica.context.node;
+        let connection = local.device.map_or(Connection::StandAlone, |device| device.connection);
+        let link = &mut self.memory.link;
+        link.set_peer(if is_primary { &record.secondary.node } else { &record.primary.node });
+        link.observe(connection, matches!(record.phase, Phase::InSync(_)), self.started.elapsed());
+        if connection == Connection::Connected {
+            if let Some(attachments) = self.memory.connecting_attachments.take() {
+                local.connected_attachments = Some(attachments);
+            }
+        } else if link.was_refused() || self.memory.peer.was_refused {
+            local.connected_attachments = None;
+        }
+        if local.connected_attachments != self.replica.saved.connected_attachments {
+            // If this fails, all blocks are compared again.
+            let _ = self.replica.save(|it| it.connected_attachments = local.connected_attachments).await;
+        }
+    }
+
+    /// Whether the device waits for its peer because its packets do not arrive. Notes that as a failure of the link.
+    async fn find_stalled_link(&mut self, hint: &Hint) -> bool {
+        let Ok(addresses) = self.replica.connected_addresses() else { return false };
+        if !self.is_silent(hint)
+            || !base::spawn_blocking(move || sockets::is_retransmitting(addresses)).await.unwrap_or(false)
+        {
+            return false;
+        }
+        tracing::warn!(volume = self.replica.files.name, peer = %addresses[1], "packets to the other replica are lost");
+        self.memory.link.note_stall(self.started.elapsed());
+        true
+    }
+
+    fn is_silent(&self, hint: &Hint) -> bool {
+        hint.devices.get(&self.replica.device.minor.into()).is_some_and(|device| device.is_silent)
+    }
+
+    /// Runs a read test while a resynchronization may read blocks of the only current image that nothing else has read.
+    fn update_read_test(&mut self, record: &Record, local: &LocalState) {
+        let is_only_copy = local.is_published
+            && local.has_data
+            && record.primary.node == self.replica.context.node
+            && matches!(record.phase, Phase::Single | Phase::Syncing(_));
+        let is_suspect = self.memory.has_disk_failed;
+        if !is_only_copy {
+            self.memory.read_test = None;
+        } else if self.memory.read_test.is_none() && (is_suspect || record.needs_full_sync && record.is_secondary_ready)
+        {
+            let [image, _] = self.replica.files.paths();
+            self.memory.read_test = Some(ReadTest::start(image, is_suspect));
+        }
+    }
+
+    /// See [`LocalState::avoids_peer`].
+    fn avoids_peer(&self, record: &Record) -> bool {
+        let needs_test =
+            |test: &ReadTest| test.failure().is_some() || record.phase == Phase::Single && test.delays_pairing();
+        self.memory.ends_pairing
+            || self.memory.link.is_avoided(self.started.elapsed())
+            || self.memory.read_test.as_ref().is_some_and(needs_test)
     }
 
     /// The step of a node that has nothing of the volume but its saved state.
@@ -216,7 +318,8 @@ impl Worker {
         self.replica.save(|it| it.stamps = None).await.map(|()| Next::Wait(Duration::ZERO))
     }
 
-    async fn act(&mut self, action: Action, local: &LocalState, is_primary: bool) -> Result<Next, String> {
+    async fn act(&mut self, action: Action, record: &Record, local: &LocalState) -> Result<Next, String> {
+        let is_primary = record.primary.node == self.replica.context.node;
         let (now, is_setup) = (Instant::now(), matches!(action, Action::Create | Action::Attach));
         if let Some(until) = self.memory.not_before.filter(|until| is_setup && *until > now) {
             return Ok(Next::Wait(CHECK_INTERVAL.min(until - now)));
@@ -236,6 +339,17 @@ impl Worker {
             }
             self.memory.attempts = Some((self.memory.attempts.map_or(1, |(count, _)| count.saturating_add(1)), now));
             self.replica.connect(pairing, addresses, &secret, !is_primary).await?;
+            self.memory.link.note_connect();
+            self.memory.connecting_attachments = if is_primary { None } else { local.attachments(record) };
+        }
+        if action == Action::Disconnect {
+            self.memory.link.note_disconnect();
+            self.memory.connecting_attachments = None;
+            self.memory.has_differences = false;
+        }
+        // A fence that its node cannot save would suspend the writes for good, and make the other copy stale.
+        if matches!(action, Action::Request(Request::Fence | Request::TakeOver | Request::Ready | Request::Pair)) {
+            self.replica.check_disk(DISK_CHECK_AGE_MAX).await?;
         }
         if let Err(error) = Box::pin(self.replica.perform(action, local)).await {
             self.memory.not_before = self.memory.not_before.max(is_setup.then(|| Instant::now() + CHECK_INTERVAL));
@@ -247,15 +361,13 @@ impl Worker {
         tracing::info!(volume = self.replica.files.name, ?action, "changed replica");
         self.memory.sync_targets = 0;
         let is_diskless = local.device.is_some_and(|device| device.disk == DiskState::Diskless);
-        // A disk that fails every resynchronization rests until the leader has replaced it.
-        if action == Action::Detach
-            && is_diskless
-            && !is_primary
-            && self.memory.failure.is_none()
-            && std::mem::replace(&mut self.memory.has_disk_failed, true)
-        {
-            self.memory.not_before = Some(now + REBUILD_AFTER + READ_INTERVAL);
-            return Err("its disk returns I/O errors: see `dmesg` there".to_owned());
+        if action == Action::Detach && is_diskless {
+            let has_failed_before = std::mem::replace(&mut self.memory.has_disk_failed, true);
+            // A disk that fails every resynchronization rests until the leader has replaced it.
+            if has_failed_before && !is_primary && self.memory.failure.is_none() {
+                self.memory.not_before = Some(now + REBUILD_AFTER + READ_INTERVAL);
+                return Err("its disk returns I/O errors".to_owned());
+            }
         }
         Ok(Next::Wait(Duration::ZERO))
     }
@@ -271,17 +383,32 @@ impl Worker {
             if std::mem::replace(&mut self.memory.device_bytes, bytes) != bytes {
                 self.replica.files.notify();
             }
-            let targets = hint.devices.values().filter(|it| it.percent.is_some()).count();
-            if status.disk == DiskState::Inconsistent && targets > 0 && targets != self.memory.sync_targets {
-                self.replica.device.share_rate(targets).await?;
-                self.memory.sync_targets = targets;
+            if record.secondary.node == self.replica.context.node {
+                self.share_rate(hint).await?;
+                let of_peer = self.memory.peer.comparison;
+                if Box::pin(self.memory.comparer.advance(&mut self.replica, record, of_peer)).await? {
+                    self.memory.has_differences = true;
+                    return Ok(Next::Wait(Duration::ZERO));
+                }
             }
-            is_settled &= status.connection != Connection::Connecting;
+            self.memory.is_disk_detached = false;
+            is_settled &= status.connection != Connection::Connecting && !local.avoids_peer && !self.is_silent(hint);
         }
         self.memory.has_disk_failed &= !record.has_current_secondary();
         self.memory.failure = None;
         self.update_report(record, local, hint);
         Ok(Next::Wait(if is_settled { CHECK_INTERVAL } else { CHECK_INTERVAL / 5 }))
+    }
+
+    /// Gives a device that receives a resynchronization, or compares, its part of the node's rate.
+    async fn share_rate(&mut self, hint: &Hint) -> Result<(), String> {
+        let receiving = hint.devices.iter().filter(|(_, device)| device.percent.is_some() || device.is_comparing);
+        let minors: Vec<u32> = receiving.map(|(minor, _)| *minor).collect();
+        if minors.contains(&self.replica.device.minor.into()) && minors.len() != self.memory.sync_targets {
+            self.replica.device.set_rate(self.replica.context.replica_options.sync_rate / minors.len() as u64).await?;
+            self.memory.sync_targets = minors.len();
+        }
+        Ok(())
     }
 
     /// Its own address and its peer's, once the peer can know the same.
@@ -297,12 +424,17 @@ impl Worker {
             && self.replica.is_too_small()
     }
 
-    /// Whether the primary has to disconnect: to grow, or for other addresses, as after encryption was turned on.
+    /// Whether the device has to disconnect: to grow, for other addresses as after encryption was turned on, or to copy the
+    /// blocks that a comparison has found to differ.
     fn needs_new_connection(&self, local: &LocalState) -> bool {
         let has_moved =
             self.addresses().zip(self.replica.saved.connection).is_some_and(|(wanted, (_, used))| wanted != used);
-        local.device.is_some_and(|device| device.is_primary && device.connection != Connection::StandAlone)
-            && (has_moved || self.may_grow())
+        match local.device {
+            Some(device) if device.connection == Connection::StandAlone => false,
+            Some(device) if device.is_primary => has_moved || self.may_grow(),
+            Some(_) => self.memory.has_differences,
+            None => false,
+        }
     }
 
     fn update_report(&mut self, record: &Record, local: &LocalState, hint: &Hint) {
@@ -319,18 +451,50 @@ impl Worker {
         let is_connected = local.device.is_some_and(|device| device.connection == Connection::Connected);
         self.memory.attempts.take_if(|_| is_connected);
         let is_refused = self.memory.attempts.is_some_and(|(count, _)| count > 2);
-        self.memory.report = Some(Report {
+        let mut report = Report {
             address: host.address().map(|address| SocketAddr::new(address, saved.port)),
             handover: self.memory.handover.filter(|_| is_primary && !drbd::is_mounted(&self.replica.device.path())),
             has_image: image.is_file(),
             bytes: self.replica.extended_to,
             is_published: local.is_published,
             percent: hint.devices.get(&saved.port.into()).and_then(|listed| listed.percent),
-            failure: self.lasting_failure().or(loss),
+            failure: self.lasting_failure().or(loss).or(self.replica.drbd_error.clone()),
             cannot_connect: is_primary
                 && !is_connected
                 && (before.cannot_connect || is_refused || local.has_connect_timed_out),
-        });
+            disk_fault: None,
+            broken_link: self.memory.link.broken_peer(),
+            was_refused: self.memory.link.was_refused(),
+            lacks_drbd: !local.has_drbd,
+            is_incomplete: Some(saved.is_incomplete),
+            can_keep_image: Some(files.has_space_for(saved.bytes)),
+            has_replaced_image: files.replaced_image().is_file(),
+            comparison: saved.comparison,
+        };
+        self.describe_disk(&mut report);
+        self.memory.report = Some(report);
+    }
+
+    /// Adds the fault of the disk to a report, in place of any other failure.
+    fn describe_disk(&self, report: &mut Report) {
+        let [image, _] = self.replica.files.paths();
+        let unreadable = self.memory.read_test.as_ref().and_then(ReadTest::failure);
+        let fault = match (&self.replica.write_error, unreadable) {
+            (Some(error), _) => Some((DiskFault::Failed, format!("its disk accepts no writes ({error})"))),
+            _ if self.memory.is_disk_detached => {
+                Some((DiskFault::Failed, format!("the disk of {} returns I/O errors", image.display())))
+            }
+            (None, Some(error)) => Some((DiskFault::Unreadable, error)),
+            (None, None) => None,
+        };
+        report.disk_fault = None;
+        if let Some((fault, failure)) = fault {
+            report.disk_fault = Some(fault);
+            report.failure = Some(failure.chars().take(FAILURE_CHARS_MAX).collect());
+        }
+        if let Some(stall) = self.replica.disk.borrow().stall {
+            describe_stall(stall, &image, report);
+        }
     }
 
     /// Sends its state, and saves what the masters answer. Returns whether that has changed anything.
@@ -342,11 +506,27 @@ impl Worker {
             return Err("the master is of an earlier epoch".to_owned());
         }
         let node = self.replica.context.node.clone();
-        self.replica.save(|saved| learn(saved, &node, answer.epoch, answer.volume.as_ref())).await?;
+        let mut learned = self.replica.saved.clone();
+        learn(&mut learned, &node, answer.epoch, answer.volume.as_ref());
+        let deposed_by = learned.record.as_ref().filter(|it| it.primary.node != node).map(|it| it.version);
+        if learned != self.replica.saved
+            && let Err(error) = self.replica.save(|saved| *saved = learned).await
+        {
+            // Stepping down is always safe, so it needs no saved record.
+            self.replica.disk.send_if_modified(|disk| {
+                let is_news = deposed_by > disk.deposed_by;
+                disk.deposed_by = disk.deposed_by.max(deposed_by);
+                is_news
+            });
+            return Err(error);
+        }
         let (saved, before) = (&self.replica.saved, (self.addresses(), self.may_grow()));
         let active = answer.volume.as_ref().and_then(replicas::active);
-        let (reports, handover) = active.map(|it| (it.reports, it.handover)).unwrap_or_default();
-        let is_asked = std::mem::replace(&mut self.memory.handover, handover) != handover;
+        let (reports, handover, ends_pairing) =
+            active.map(|it| (it.reports, it.handover, it.ends_pairing)).unwrap_or_default();
+        let is_asked = self.memory.handover != handover || self.memory.ends_pairing != ends_pairing;
+        self.memory.handover = handover;
+        self.memory.ends_pairing = ends_pairing;
         // The masters have ignored a message with an outdated uid or epoch.
         let was_heard = saved.uid == message.uid && saved.epoch == epoch;
         (self.memory.answered, self.memory.reported) = (was_heard.then(Instant::now), message.report);
@@ -357,79 +537,5 @@ impl Worker {
             tracing::info!(volume = saved.volume, ?request, ?phase, primary, "saved the record of a replica");
         }
         Ok(is_asked || saved.sequence != sequence || (self.addresses(), self.may_grow()) != before)
-    }
-}
-
-pub(super) async fn send(context: &Context, message: &Message) -> Result<Answer<PersistentVolume>, String> {
-    let call = Call::new(Method::POST, EXCHANGE).json(&json!(message)).deadline(EXCHANGE_DEADLINE).repeatable();
-    let answer = context.client.json(call).await.map_err(|error| error.to_string())?;
-    let Answer::<Value> { epoch, volume, secret } =
-        serde_json::from_value(answer).map_err(|error| error.to_string())?;
-    Ok(Answer { epoch, volume: volume.map(views::from_value).transpose().map_err(|error| error.to_string())?, secret })
-}
-
-/// Takes over what masters of an epoch say about the volume.
-fn learn(saved: &mut Saved, node: &str, epoch: u64, volume: Option<&PersistentVolume>) {
-    saved.epoch = epoch;
-    let is_same = |it: &&PersistentVolume| saved.uid.is_empty() || it.metadata.uid.as_ref() == Some(&saved.uid);
-    if saved.is_orphan {
-        return;
-    }
-    if let Some(volume) = volume.filter(is_same) {
-        saved.uid = volume.metadata.uid.clone().unwrap_or_default();
-        let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
-        saved.is_retained = policy == Some("Retain");
-        if let Some(Ok(local)) = LocalVolume::of(volume) {
-            saved.bytes = saved.bytes.max(ReplicaFiles::image_bytes(&local));
-            saved.recorded_bytes = local.recorded_bytes;
-        }
-        let known = saved.record.as_ref().map(|record| record.version);
-        let served = replicas::stored(volume).map(|replication| replication.record);
-        saved.record = served.filter(|it| it.is_verified(epoch) && Some(it.version) > known).or(saved.record.take());
-        return;
-    }
-    // Masters that were restored to a time before the volume do not know it. Its data stays, and its pods keep running.
-    if volume.is_none() && saved.record.as_ref().is_some_and(|it| !it.is_verified(epoch) && it.phase != Phase::Retired)
-    {
-        return;
-    }
-    saved.is_orphan = true;
-    if let Some(record) = saved.record.as_mut().filter(|record| record.phase != Phase::Retired) {
-        // Whoever creates the volume again names the node whose image counts.
-        let is_kept =
-            volume.map_or(saved.is_retained && record.primary.node == node, |it| claims::local_node(it) == Some(node));
-        (record.phase, record.primary.node) = (Phase::Retired, if is_kept { node } else { "" }.to_owned());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use replica_model::Replication;
-
-    use super::*;
-
-    #[test]
-    fn node_saves_only_verified_records_and_keeps_data_that_restored_masters_do_not_know() {
-        let volume = |uid: &str, record: Record| {
-            let mut value =
-                json!({"metadata": {"uid": uid}, "spec": {"csi": {"driver": claims::DRIVER, "volumeHandle": "v"}}});
-            replicas::store(&mut value, &Replication::new(uid, record));
-            Some(views::from_value::<PersistentVolume>(value).unwrap())
-        };
-        let first = Record::new(5, "a", "b");
-        let newer = first.with_accepted_loss(5, "b").unwrap();
-        for (epoch, volume, expected) in [
-            (5, volume("u", newer.clone()), ("b", Phase::Adopting)),
-            (6, volume("u", newer.clone()), ("a", Phase::Adopting)),
-            (6, None, ("a", Phase::Adopting)),
-            (5, None, ("", Phase::Retired)),
-            (5, volume("other", first.clone()), ("a", Phase::Retired)),
-            (5, volume("other", newer), ("", Phase::Retired)),
-        ] {
-            let mut saved = Saved { uid: "u".into(), epoch: 5, record: Some(first.clone()), ..Saved::default() };
-            learn(&mut saved, "a", epoch, volume.as_ref());
-            let record = saved.record.unwrap();
-            assert_eq!((record.primary.node.as_str(), record.phase), expected, "{epoch} {volume:?}");
-        }
     }
 }

@@ -1,5 +1,8 @@
 //! Findings about the copies of volumes.
 
+use backup_model::Problems;
+use explain::text::printable;
+
 use crate::admin::status::finding::Finding;
 use crate::admin::status::finding::Severity::{Critical, Info, Warning};
 use crate::admin::status::observation::Observation;
@@ -9,22 +12,31 @@ const PROTECT: &str = "Run `barque backup enable`, or `kubectl annotate pvc NAME
 
 pub fn find(seen: &Observation) -> Vec<Finding> {
     let Some(volumes) = &seen.cluster.volumes else { return Vec::new() };
-    let protect = protection(seen);
-    let kinds = [
-        (&volumes.unavailable, Critical, "volume-unavailable", "No usable copy is left of", SEE_LIST),
-        (&volumes.degraded, Warning, "volume-degraded", "Only one current copy is left of", SEE_LIST),
-        (
-            &volumes.unprotected,
-            Info,
+    let mut found = Vec::new();
+    if let Some(text) = describe(&volumes.unavailable, volumes.unavailable_because.as_deref()) {
+        found.push(Critical.finding("volume-unavailable", format!("No usable copy is left of {text}"), SEE_LIST));
+    }
+    if let Some(text) = describe(&volumes.degraded, volumes.degraded_because.as_deref()) {
+        found.push(Warning.finding("volume-degraded", format!("Only one working copy is left of {text}"), SEE_LIST));
+    }
+    if let Some(text) = describe(&volumes.unprotected, None) {
+        found.push(Info.finding(
             "volume-unprotected",
-            "There is only one copy, and no backup, of",
-            protect.as_str(),
-        ),
-    ];
-    let found = kinds.into_iter().filter_map(|(claims, severity, code, text, remedy)| {
-        Some(severity.finding(code, format!("{text} {}.", claims.text()?), remedy))
-    });
-    found.collect()
+            format!("There is only one copy, and no backup, of {text}"),
+            protection(seen).as_str(),
+        ));
+    }
+    found
+}
+
+/// The end of a sentence that names the claims, followed by the cause for the first one.
+fn describe(claims: &Problems, cause: Option<&str>) -> Option<String> {
+    let names = claims.text()?;
+    Some(match (cause.map(printable), claims.names.first()) {
+        (Some(cause), Some(first)) if claims.count > 1 => format!("{names}. For {first}: {cause}"),
+        (Some(cause), _) => format!("{names}. {cause}"),
+        (None, _) => format!("{names}."),
+    })
 }
 
 /// The remedy for claims without a backup.

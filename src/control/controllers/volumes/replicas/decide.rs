@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use replica_model::api::Report;
 use replica_model::{Phase, REBUILD_AFTER, Record, Replication};
 
 /// How long a planned takeover waits for the unmount, which a backup can delay.
@@ -49,11 +50,14 @@ pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> (Replicati
     let lost_for = facts.secondary.downtime.max(replication.failing_since.map(age));
     let report = replication.reports.get(&record.primary.node);
     let serves = facts.primary.downtime.is_none() && report.is_some_and(|it| it.is_published);
-    next.needs_spare = record.phase == Phase::Single && serves && lost_for >= Some(REBUILD_AFTER);
+    next.needs_spare = serves && lost_for >= Some(REBUILD_AFTER);
     next.spare.take_if(|_| !next.needs_spare);
-    let has_failed = report.is_some_and(|it| it.failure.is_some() && !it.is_published);
+    // A machine that has left the cluster is to get no further writes, even if nothing can replace it.
+    let has_left = facts.secondary.downtime == Some(Duration::MAX);
+    next.ends_pairing = next.needs_spare && (next.spare.is_some() || has_left);
+    let has_failed = has_primary_failed(replication);
     let is_due = record.has_current_secondary() && (has_failed || is_takeover_due(record, facts));
-    let is_planned = is_due && facts.primary.stops_pods && report.is_some_and(|it| it.is_published);
+    let is_planned = is_due && !has_failed && facts.primary.stops_pods && report.is_some_and(|it| it.is_published);
     next.handover = is_planned.then(|| replication.handover.unwrap_or(facts.now));
     let unanswered = next.handover.filter(|since| report.is_some_and(|it| it.handover != Some(*since)));
     let unmount_wait = unanswered.and_then(|since| left(UNMOUNT_DEADLINE, age(since)));
@@ -77,6 +81,16 @@ pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> (Replicati
     (next, unmount_wait.or_else(|| left(REBUILD_AFTER, lost_for?)))
 }
 
+/// Whether the primary cannot serve the volume, and the secondary's disk is no worse.
+fn has_primary_failed(replication: &Replication) -> bool {
+    let Replication { record, reports, .. } = replication;
+    let Some(primary) = reports.get(&record.primary.node) else { return false };
+    if reports.get(&record.secondary.node).is_some_and(Report::has_lost_disk) {
+        return false;
+    }
+    primary.has_lost_disk() || primary.failure.is_some() && !primary.is_published
+}
+
 /// The primary follows the pods. Without any, it leaves a node that is down or drained.
 fn is_takeover_due(record: &Record, facts: &Facts<'_>) -> bool {
     let holds = |user: &User<'_>| user.node == record.primary.node && (!user.is_deleting || facts.primary.stops_pods);
@@ -88,6 +102,14 @@ fn is_takeover_due(record: &Record, facts: &Facts<'_>) -> bool {
 /// Whether a pod has the volume mounted without DRBD, so that it has to restart.
 pub(super) fn blocks_adoption(record: &Record, user: &User<'_>) -> bool {
     record.phase == Phase::Adopting && user.node == record.primary.node && user.is_running
+}
+
+/// Whether a deleted pod was killed by a former primary whose disk is lost. Its processes may wait for that disk forever,
+/// and a StatefulSet would wait for them.
+pub(super) fn is_killed(replication: &Replication, user: &User<'_>) -> bool {
+    user.is_deleting
+        && user.node == replication.record.secondary.node
+        && replication.reports.get(user.node).is_some_and(Report::has_killed_pods)
 }
 
 /// Whether a pod is on a node that cannot become the primary soon.

@@ -21,7 +21,7 @@ use state::{Event, State, Stored, Term};
 use crate::framework::indexes::Indexes;
 use crate::framework::relations::{CLAIMS, Relation, VOLUMES, claims_of, reserved_for};
 use crate::framework::runner::{Controller, Requeue, keys_of, versions};
-use crate::framework::writes::background;
+use crate::framework::writes::{background, forced};
 use crate::node::{Outage, is_replaced_elsewhere};
 use crate::pods::is_terminal;
 use crate::{Context, Error};
@@ -71,6 +71,7 @@ impl VolumeReplicas {
                 draft.edit_immutable(stored, |value| replicas::store(value, &next))?;
             } else if record.is_verified(facts.epoch) {
                 self.replace_pods(&state, stored, record, &pods, &users).await?;
+                self.remove_killed_pods(stored, &replication, &pods, &users).await?;
             }
         } else if wants_one_copy && replicas::is_replicated(&volume) && !stored.meta().deleting {
             draft.edit_immutable(stored, replicas::make_local)?;
@@ -105,6 +106,24 @@ impl VolumeReplicas {
             draft.commit(&self.context.store).await?;
             let message = format!("The pod is replaced, because volume {} {reason}", volume.key.name);
             self.context.record_event(COMPONENT, pod, false, "ReplacedForVolume", message);
+        }
+        Ok(())
+    }
+
+    async fn remove_killed_pods(
+        &self,
+        volume: &Stored,
+        replication: &Replication,
+        pods: &[&Arc<Stored>],
+        users: &[User<'_>],
+    ) -> Result<(), Error> {
+        for (pod, user) in pods.iter().zip(users) {
+            if decide::is_killed(replication, user) {
+                let mut draft = Draft::new();
+                draft.require_unchanged(volume);
+                draft.delete(pod, &forced(), base::clock::now())?;
+                draft.commit(&self.context.store).await?;
+            }
         }
         Ok(())
     }

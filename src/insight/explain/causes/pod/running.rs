@@ -28,7 +28,7 @@ pub(in crate::causes) fn examine_running<'a>(view: &Inspector<'a>, object: &'a S
     let running = all.iter().filter(|one| one.is_running()).take(CONTAINERS_MAX);
     running
         .filter_map(container)
-        .fold(Diagnosis::default(), Diagnosis::and)
+        .fold(Diagnosis::from(crate::causes::storage::of_ready_pod(view, stored)), Diagnosis::and)
         .or(|| pending_resize(&subject))
         .or(|| warning(&subject))
         .or(|| all.iter().find_map(past_memory_kill))

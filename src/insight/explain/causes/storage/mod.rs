@@ -164,12 +164,32 @@ fn resize(view: &Inspector<'_>, stored: &Stored, claim: &PersistentVolumeClaim) 
     })
 }
 
+/// The problem of a ready pod's replicated volume. Its probes may pass while its writes stand still.
+pub(super) fn of_ready_pod(view: &Inspector<'_>, pod: &Stored) -> Option<Finding> {
+    summaries::claims_of(pod).0.iter().find_map(|name| {
+        // `lookup` would list a claim that the caller may not read under "Not checked", for every pod with a claim.
+        if !view.may_list(CLAIMS, &pod.key.namespace) {
+            return None;
+        }
+        let stored = view.get(CLAIMS, &pod.key.namespace, name).found()?;
+        let claim = stored.decode::<PersistentVolumeClaim>().ok()?;
+        let volume = claims::bound_volume(&claim)?;
+        let copies = crate::volumes::copies(view.state, view.state.get(&Key::new("persistentvolumes", "", volume))?)?;
+        match copies.health {
+            Health::Unavailable if copies.wanted > 1 => lost_volume(view, stored, volume),
+            Health::Degraded => degraded(view, stored, &claim),
+            _ => None,
+        }
+    })
+}
+
 /// A replicated volume that works with one copy.
 fn degraded(view: &Inspector<'_>, stored: &Stored, claim: &PersistentVolumeClaim) -> Option<Finding> {
     let volume = view.state.get(&Key::new("persistentvolumes", "", claims::bound_volume(claim)?))?;
     let copies = crate::volumes::copies(view.state, volume)
         .filter(|it| matches!(it.health, Health::Degraded | Health::Syncing))?;
-    let finding = Cause::VolumeDegraded.problem(format!("{} has only one current copy.", view.name(&stored.key)));
+    let state = if copies.current.len() > 1 { "has a copy with a fault" } else { "has only one current copy" };
+    let finding = Cause::VolumeDegraded.problem(format!("{} {state}.", view.name(&stored.key)));
     Some(finding.only_if(copies.health == Health::Degraded).because(copies.text()).run("barque volume list"))
 }
 

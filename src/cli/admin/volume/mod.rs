@@ -1,4 +1,7 @@
-//! `barque volume`: lists the copies of volumes, and promotes a stale one.
+//! `barque volume`: lists the copies of volumes, promotes a stale one, and recovers the one that this has replaced.
+
+mod promote;
+mod recover;
 
 use std::collections::BTreeSet;
 
@@ -9,7 +12,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use objects::CompactSort;
 use placement::claims::{Copies, Health, replicas};
 use replica_model::Replication;
-use replica_model::api::{PROMOTE, Promotion};
+use replica_model::api::PROMOTE;
 use serde_json::json;
 
 use crate::args::{Output, VolumeCommand};
@@ -42,6 +45,18 @@ impl Volumes {
         all.compact_sort_by_key(Copies::name);
         all
     }
+
+    /// The replicated volume of a claim.
+    fn replicated(&self, namespace: &str, claim: &str) -> Result<(&PersistentVolume, Replication, Copies), String> {
+        let mut of_claim = self.copies().into_iter().filter(|it| it.namespace == namespace && it.claim == claim);
+        let found = of_claim.find_map(|copies| {
+            let volume = self.all.iter().find(|volume| volume.metadata.name.as_ref() == Some(&copies.volume))?;
+            Some((volume, replicas::active(volume)?, copies))
+        });
+        found.ok_or_else(|| {
+            "it has no replicated volume; see `barque volume list`, and name its namespace with -n".to_owned()
+        })
+    }
 }
 
 /// The objects at a path.
@@ -68,14 +83,38 @@ pub async fn run(command: VolumeCommand) -> Result<(), Error> {
         }
         VolumeCommand::Promote { claim, namespace, node, accept_data_loss, options } => {
             let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
-            let name = format!("{namespace}/{}", claim.trim_start_matches("pvc/"));
-            let (promotion, loss) = choose(&Volumes::fetch(&client).await?, &name, node.as_deref())
-                .map_err(|reason| Error::Machine(format!("cannot promote a copy of claim {name}: {reason}")))?;
+            let claim = claim.trim_start_matches("pvc/");
+            let volumes = Volumes::fetch(&client).await?;
+            let plan = promote::plan(&volumes, &namespace, claim, node.as_deref()).map_err(|reason| {
+                Error::Machine(format!("cannot promote a copy of claim {namespace}/{claim}: {reason}"))
+            })?;
             if !accept_data_loss {
-                return Err(Error::Machine(format!("nothing was changed. {loss}\nTo do that, add --accept-data-loss")));
+                let promote::Plan { loss, way_back, .. } = plan;
+                return Err(Error::Machine(format!(
+                    "nothing was changed. {loss}\n{way_back}\nTo do that, add --accept-data-loss"
+                )));
             }
-            let answer = client.json(Call::new(Method::POST, PROMOTE).json(&json!(promotion))).await?;
-            (options.output, answer, format!("Claim {name} continues with the copy on {}.\n", promotion.node))
+            let mut answer = client.json(Call::new(Method::POST, PROMOTE).json(&json!(plan.promotion))).await?;
+            answer["wayBack"] = json!(plan.way_back);
+            let node = plan.promotion.node;
+            (
+                options.output,
+                answer,
+                format!("Claim {namespace}/{claim} continues with the copy on {node}.\n{}\n", plan.way_back),
+            )
+        }
+        VolumeCommand::Recover { claim, namespace, node, new_claim, options } => {
+            let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
+            let claim = claim.trim_start_matches("pvc/");
+            let new_claim = new_claim.trim_start_matches("pvc/");
+            let volume = recover::run(&client, &namespace, claim, &node, new_claim).await.map_err(|reason| {
+                Error::Machine(format!("cannot recover the copy of claim {namespace}/{claim} on {node}: {reason}"))
+            })?;
+            let text = format!(
+                "Claim {namespace}/{new_claim} has the copy that {node} has kept. Mount it in a pod to read it, or use it in \
+                 place of {claim}.\n"
+            );
+            (options.output, json!({"claim": new_claim, "volume": volume, "node": node}), text)
         }
     };
     print_out(if output == Output::Json { format!("{value}\n") } else { text }.as_bytes())
@@ -84,43 +123,4 @@ pub async fn run(command: VolumeCommand) -> Result<(), Error> {
 /// The table of volumes.
 pub fn table(all: &[Copies]) -> String {
     aligned(Copies::COLUMNS, all.iter().map(Copies::cells).collect())
-}
-
-/// The copy to promote, and what that loses.
-fn choose(volumes: &Volumes, claim: &str, wanted: Option<&str>) -> Result<(Promotion, String), String> {
-    let found = volumes.copies().into_iter().filter(|copies| copies.name() == claim).find_map(|copies| {
-        let volume = volumes.all.iter().find(|volume| volume.metadata.name.as_ref() == Some(&copies.volume))?;
-        Some((replicas::active(volume)?, copies))
-    });
-    let (Replication { record, reports, stale_since, .. }, copies) =
-        found.ok_or("it has no replicated volume; see `barque volume list`, and name its namespace with -n")?;
-    if copies.health != Health::Unavailable && !record.awaits_report() {
-        return Err(format!("it has a current copy. {}", copies.message));
-    }
-    let was_complete =
-        |node: &String| *node == record.primary.node || stale_since.is_some() || record.has_current_secondary();
-    let has_copy = |node: &&String| {
-        volumes.ready.contains(*node) && was_complete(node) && reports.get(*node).is_some_and(|report| report.has_image)
-    };
-    let candidates =
-        Vec::from_iter(copies.nodes.iter().filter(has_copy).filter(|it| wanted.is_none_or(|wanted| wanted == *it)));
-    let node = match candidates[..] {
-        [node] => node.clone(),
-        [] => {
-            return Err(format!(
-                "no such node is up and has a complete copy; use `barque restore`. {}",
-                copies.message
-            ));
-        }
-        _ => return Err(format!("choose {} with --node. {}", copies.nodes.join(" or "), copies.message)),
-    };
-    let mut loss = format!(
-        "{} Promoting {node} loses the writes that only the other copy has, because that is overwritten. If the other \
-         node is down, make sure that it is powered off.",
-        copies.message
-    );
-    if node == record.secondary.node && record.was_partly_overwritten() {
-        loss += " If a resynchronization had begun, this copy may be corrupt: prefer a backup.";
-    }
-    Ok((Promotion { volume: copies.volume, node, based_on: record.version }, loss))
 }
