@@ -241,7 +241,7 @@ test-drbd: tools-test-machines
 
 # Replicated volumes with agents, Docker and DRBD in two guests, as root. CASES="postgresql" selects.
 test-replicas:
-	@$(MAKE) --no-print-directory test-machines CASES='$(or $(CASES),replica_operations:: replica_failures::)'
+	@$(MAKE) --no-print-directory test-machines CASES='$(or $(CASES),replica_)'
 
 # Grades `barque why` on failures from public reports, as root. STORIES="claim- probe-" selects.
 test-stories: build tools-test-stories

@@ -32,4 +32,6 @@ GROUPS = [
     # On lab.replicas(), and only if they are named: `make test-replicas`.
     "replica_operations",
     "replica_failures",
+    "replica_disks",
+    "replica_links",
 ]

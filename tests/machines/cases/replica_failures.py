@@ -167,11 +167,16 @@ def test_stale_copy_is_used_only_after_its_loss_is_accepted(lab: Lab) -> None:
             assert "barque volume promote" in str(cluster.why())
             assert "add --accept-data-loss" in cluster.admin.run(promote, check=False).stderr
             assert not writer.acknowledged(secondary)
-            cluster.admin.run(f"{promote} --accept-data-loss")
+            way_back = cluster.admin.out(f"{promote} --accept-data-loss").splitlines()[-1]
             writer.await_writes(secondary)
     assert writer.settle() == [secondary, primary]
     # This also shows that the check of the other cases finds lost writes.
     assert min(int(line.split()[0]) for line in writer.lost()) > replicated
+
+    # The command that the promotion has printed brings the lost writes back.
+    cluster.admin.run(way_back)
+    cluster.start(manifests.pod_with_claim("data-replaced"))
+    assert set(writer.lost()) <= set(cluster.exec("data-replaced", "cat /data/log").stdout.splitlines())
 
 
 def test_volume_follows_a_reboot_and_a_leave(lab: Lab) -> None:

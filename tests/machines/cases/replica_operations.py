@@ -4,18 +4,12 @@ import json
 import re
 
 from harness import manifests
-from harness.cluster import Cluster
 from harness.lab import Lab
 from harness.process import until
-from harness.replicas import Claim, Writer
+from harness.replicas import Claim, Writer, await_no_devices
 from harness.site import on_each
 
 from .snapshots import store
-
-
-def await_no_devices(cluster: Cluster) -> None:
-    for node in cluster.nodes:
-        until("the devices to go", lambda: not node.out("grep -s cs: /proc/drbd || true; losetup --list"), every=2)  # noqa: B023
 
 
 def test_local_volume_is_converted_expanded_drained_and_converted_back(lab: Lab) -> None:

@@ -1,7 +1,9 @@
 """A replicated claim, and a writer whose acknowledgements reach the host whatever happens to its machine's network."""
 
+import contextlib
 import json
 import re
+from collections.abc import Iterator
 
 from . import manifests
 from .cluster import Cluster, condition
@@ -95,12 +97,34 @@ class Writer(Claim):
         self.cluster.kubectl(f"scale deployment data --replicas={pods}")
         until(f"{pods} pods", lambda: len(self.cluster.items("pods -l app=data")) == pods, every=1)
 
+    def starts(self) -> int:
+        """How many containers have written."""
+        return len({line.split()[1] for node in self.cluster.nodes for line in self.acknowledged(node)})
+
     def lost(self) -> list[str]:
         """The acknowledged lines that are not at their places. Two writers would have given one place to two lines."""
         acknowledged = [line for node in self.cluster.nodes for line in self.acknowledged(node)]
         assert acknowledged
         lines = dict(enumerate(until("the file", lambda: self.exec("cat /data/log")).splitlines(), 1))
         return [line for line in acknowledged if lines.get(int(line.split()[0])) != line]
+
+
+def await_no_devices(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        devices = "grep -s cs: /proc/drbd || true; losetup --list --noheadings | grep -v /root/disk || true"
+        until("the devices to go", lambda: not node.out(devices), every=2)  # noqa: B023
+
+
+@contextlib.contextmanager
+def settings(nodes: list[Machine], line: str) -> Iterator[None]:
+    """Runs agents with one more line in their configuration."""
+    for node in nodes:
+        node.run(f"echo '{line}' >>/etc/barque/node.yaml; systemctl restart barque-node")
+    try:
+        yield
+    finally:
+        for node in nodes:
+            node.run("sed -i '$d' /etc/barque/node.yaml; systemctl restart barque-node")
 
 
 def received_kib(node: Machine) -> int:
