@@ -17,6 +17,8 @@ mod program;
 mod quorum;
 mod releases;
 mod repair;
+mod replica_agents;
+mod replica_placement;
 mod replicated_volumes;
 mod setup;
 mod side_by_side;

@@ -18,7 +18,7 @@ use crate::admin::volume::{Volumes, list};
 use crate::progress::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Deadline of one eviction. The client repeats it meanwhile if a disruption budget refuses.
+/// Deadline of one eviction. The client repeats it meanwhile if a disruption budget or a replicated volume refuses.
 const EVICTION_DEADLINE: Duration = Duration::from_secs(5);
 
 /// What a node has.

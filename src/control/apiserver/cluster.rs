@@ -89,6 +89,11 @@ pub trait Cluster: Send + Sync + 'static {
     /// The cluster as `barque status` shows it.
     fn status(&self) -> Value;
 
+    /// [`Self::status`], and the replicated volumes whose pods could not fail over. That may have to read all pods.
+    fn status_with_failover(&self) -> BoxFuture<'_, Result<Value, Status>> {
+        Box::pin(async { Ok(self.status()) })
+    }
+
     /// API URLs of the masters, as far as this one knows.
     fn masters(&self) -> Vec<String>;
 

@@ -1,4 +1,4 @@
-//! Evictions: deletions that a disruption budget may refuse, so that a workload stays available.
+//! Evictions: deletions that a disruption budget or a replicated volume may refuse, so that a workload stays available.
 //!
 //! Follows upstream's `registry/core/pod/storage/eviction.go`. The budget is updated in the transaction that deletes
 //! the pod, so that no two evictions use the same disruption, even through different masters.
@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use objects::lifecycle::DeleteOptions;
 use objects::managed_fields::{self, Manager};
 use objects::selector::Labels;
 use objects::{Key, Object, Status, conditions, pod_phase};
+use placement::claims;
 use serde_json::{Value, json};
 use state::{Change, Precondition, State, Stored};
 
@@ -19,17 +21,21 @@ use crate::{Deleted, Draft, Error, SideChanges, Target, Writer, contended, delet
 /// The resource of disruption budgets.
 const BUDGETS: &str = "poddisruptionbudgets.policy";
 const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
+/// How the refusal begins for a pod that no other node could start, because the second copy of its volume is not current.
+pub const AWAITS_COPY: &str = "Cannot evict pod until the second copy of its volume is current.";
 /// When to retry while the controller has not processed the budget yet.
 const UNPROCESSED_RETRY_SECONDS: u32 = 10;
 
 /// Evicts a pod.
 ///
 /// # Errors
-/// 429 when a disruption budget does not allow it now, 500 when several budgets select the pod; otherwise as
-/// [`delete_with`].
+/// 429 when a disruption budget does not allow it now, or its node has the only current copy of a replicated volume; 500
+/// when several budgets select the pod; otherwise as [`delete_with`].
 pub async fn evict(writer: &dyn Writer, target: &Target, options: &DeleteOptions) -> Result<Deleted, Status> {
     let outcome = delete_with(writer, target, options, |pod, value| {
-        let side = disrupt(&writer.registry().store.current(), pod, value)?;
+        let state = writer.registry().store.current();
+        check_replicated_volumes(&state, pod)?;
+        let side = disrupt(&state, pod, value)?;
         add_condition(value);
         Ok(side)
     })
@@ -90,6 +96,40 @@ fn charged_budget(stored: &Stored, mut budget: Value) -> Result<Object, Error> {
 fn is_disruption(pod: &Stored) -> bool {
     let phase = pod.meta().field("status.phase");
     !pod.meta().deleting && phase != "Pending" && !pod_phase::is_terminal(phase)
+}
+
+/// Refuses to evict a running pod from the node with the only current copy of one of its replicated volumes.
+fn check_replicated_volumes(state: &State, pod: &Stored) -> Result<(), Status> {
+    if !is_disruption(pod) {
+        return Ok(());
+    }
+    let Key { namespace, name, .. } = &pod.key;
+    let node = pod.meta().field("spec.nodeName");
+    let typed = pod.typed::<Pod>().map_err(Status::internal)?;
+    for claim in claims::of_pod(&typed) {
+        let Some(volume) = bound_volume(state, namespace, &claim.name) else { continue };
+        let Some(copies) = claims::only_current_copy(&volume, node, &|node| is_ready(state, node)) else { continue };
+        let cause = format!("Only {node} has the current data of claim {}. {}", copies.name(), copies.text());
+        // kubectl prints only the message, so it has the cause too.
+        let message = format!(
+            "{AWAITS_COPY} {cause} To stop the pod anyway, although it cannot start on another node until then, run \
+             `kubectl delete pod {name} -n {namespace}`, or pass --disable-eviction to `kubectl drain`."
+        );
+        return Err(Status::new(429, "TooManyRequests", message).because("ReplicatedVolume", cause, ""));
+    }
+    Ok(())
+}
+
+fn bound_volume(state: &State, namespace: &str, claim: &str) -> Option<Arc<PersistentVolume>> {
+    let claim = state.get(&Key::new("persistentvolumeclaims", namespace, claim))?;
+    let claim = claim.typed::<PersistentVolumeClaim>().ok()?;
+    state.get(&Key::new("persistentvolumes", "", claims::bound_volume(&claim)?))?.typed().ok()
+}
+
+fn is_ready(state: &State, node: &str) -> bool {
+    let node = state.get(&Key::new("nodes", "", node)).and_then(|node| node.typed::<Node>().ok());
+    let conditions = node.as_ref().and_then(|node| node.status.as_ref()?.conditions.as_ref());
+    conditions.is_some_and(|all| all.iter().any(|one| one.type_ == "Ready" && one.status == "True"))
 }
 
 /// The selector of a budget, parsed once per revision; a budget without one selects no pod.

@@ -14,6 +14,7 @@ mod copies;
 mod counts;
 mod default_spread;
 mod drivers;
+mod failover;
 mod filters;
 mod grants;
 mod node;

@@ -32,13 +32,26 @@ pub struct VolumeFacts {
     pub degraded_because: Option<String>,
     /// The cause for the first unavailable claim.
     pub unavailable_because: Option<String>,
+    /// The claims with two current copies whose pods could not start beside the second, each with the reason. This needs
+    /// the scheduler's filters, so a master fills it only on request.
+    pub without_failover: Problems,
 }
 
 /// The copies of a PersistentVolume.
 pub fn copies(state: &State, volume: &Stored) -> Option<Copies> {
-    let is_up =
-        |node: &str| state.get(&Key::new("nodes", "", node)).is_some_and(|it| summaries::of::<Node>(it).is_ready());
-    Copies::of(&*volume.typed::<PersistentVolume>().ok()?, &is_up)
+    Copies::of(&*volume.typed::<PersistentVolume>().ok()?, &|node| is_up(state, node))
+}
+
+/// Whether a node exists and is Ready.
+pub(crate) fn is_up(state: &State, node: &str) -> bool {
+    state.get(&Key::new("nodes", "", node)).is_some_and(|it| summaries::of::<Node>(it).is_ready())
+}
+
+/// The value of [`VolumeFacts::without_failover`], from one description for each claim.
+pub fn without_failover(mut claims: Vec<String>) -> Problems {
+    let count = claims.len();
+    claims.truncate(NAMED_MAX);
+    Problems { count, names: claims }
 }
 
 /// Those of all volumes.

@@ -4,6 +4,7 @@ use explain::text::{counted, names};
 use explain::{Inspector, resolve};
 use http::Method;
 use objects::{Key, Status};
+use registry::eviction::AWAITS_COPY;
 use serde_json::json;
 use state::{State, Stored, Term};
 
@@ -43,7 +44,8 @@ pub(crate) async fn drain(world: &mut World<'_>, node: &str, plan: &mut Plan) ->
     let Some(node) = find(world, &[node.to_owned()])?.pop().map(|key| key.name) else { return Ok(()) };
     let cordon = json!([{"op": "add", "path": "/spec/unschedulable", "value": true}]);
     world.api.send(Method::PATCH, &format!("/api/v1/nodes/{node}"), &cordon).await?;
-    let (mut left, mut refusal) = (evictable(world.basis.state, &node), String::new());
+    let mut left = evictable(world.basis.state, &node);
+    let mut refusal = String::new();
     let emptied = left.iter().filter(|pod| pod.to_value().is_ok_and(|pod| has_empty_dir(&pod))).count();
     plan.notes.extend(
         (emptied > 0).then(|| format!("The data in the emptyDir volumes of {} is lost.", counted(emptied, "pod"))),
@@ -60,6 +62,10 @@ pub(crate) async fn drain(world: &mut World<'_>, node: &str, plan: &mut Plan) ->
                 .await
             {
                 Err(status) if status.message.contains("cannot create resource") => return Err(status),
+                // No copy is synchronized in a plan, so another attempt would change nothing.
+                Err(status) if status.message.starts_with(AWAITS_COPY) => {
+                    plan.obstacles.push(format!("The drain waits for {namespace}/{name}. {}", status.message));
+                }
                 Err(status) if status.code != 404 => {
                     refused.push(*pod);
                     refusal = status.message;

@@ -223,6 +223,18 @@ impl Cluster for Serving {
         shown
     }
 
+    fn status_with_failover(&self) -> BoxFuture<'_, Result<Value, Status>> {
+        let judge = self.judge.clone();
+        let state = self.store.current();
+        Box::pin(async move {
+            let blocked = base::spawn_blocking(move || judge.blocked_failovers(&state)).await;
+            let blocked = explain::volumes::without_failover(blocked.map_err(Status::internal)?);
+            let mut shown = self.status();
+            shown["volumes"]["without_failover"] = json!(blocked);
+            Ok(shown)
+        })
+    }
+
     fn staleness(&self) -> Option<String> {
         self.consensus.missing_quorum()
     }

@@ -28,6 +28,13 @@ impl SharedJudge {
         Use { shared: self, state, locked: RefCell::new(None) }
     }
 
+    /// The claims with two current copies whose pods could not start beside the second, each with the reason. Blocks.
+    pub fn blocked_failovers(&self, state: &State) -> Vec<String> {
+        let once = Use { shared: self, state, locked: RefCell::new(None) };
+        let blocked = once.with(Judge::blocked_failovers);
+        blocked.into_iter().map(|((namespace, name), reason)| format!("{namespace}/{name} ({reason})")).collect()
+    }
+
     async fn free_when_idle(self) {
         let idle = loop {
             tokio::time::sleep(IDLE_MAX).await;
@@ -60,6 +67,12 @@ struct Use<'a> {
 
 impl Placement for Use<'_> {
     fn verdicts(&self, pod: &Key) -> Option<Arc<Verdicts>> {
+        self.with(|judge| judge.verdicts(pod))
+    }
+}
+
+impl Use<'_> {
+    fn with<T>(&self, ask: impl FnOnce(&mut Judge) -> T) -> T {
         let mut locked = self.locked.borrow_mut();
         let slot =
             locked.get_or_insert_with(|| self.shared.0.lock().unwrap_or_else(|poisoned| self.shared.reset(poisoned)));
@@ -69,6 +82,6 @@ impl Placement for Use<'_> {
         });
         *used = Instant::now();
         judge.follow(self.state);
-        judge.verdicts(pod)
+        ask(judge)
     }
 }

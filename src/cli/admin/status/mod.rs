@@ -15,7 +15,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use client::{Address, Client, Endpoints, Kubeconfig};
+use client::{Address, Call, Client, Endpoints, Kubeconfig};
 use configuration::RuntimeChoice;
 use identity::{ReloadableCert, tls};
 
@@ -50,7 +50,7 @@ pub async fn run(args: StatusArgs) -> Result<(), Error> {
     let is_named = args.kubeconfig.is_some() || nothing_here && places.iter().any(|path| path.exists());
     let report = if is_named {
         let (client, _) = kubeconfig::administrator(&places)?;
-        report(&client, &observe(survey::survey(&client).await, &places), |_| None).await
+        report(&client, &mut observe(survey::survey(&client).await, &places), |_| None).await
     } else {
         local(&dir).await?
     };
@@ -66,7 +66,8 @@ pub async fn run(args: StatusArgs) -> Result<(), Error> {
 }
 
 /// The report of an observation, with the last backup and the copies of each claim if the caller may read those.
-async fn report(client: &Client, seen: &Observation, pid: impl Fn(&str) -> Option<i32>) -> Report {
+async fn report(client: &Client, seen: &mut Observation, pid: impl Fn(&str) -> Option<i32>) -> Report {
+    Box::pin(observe_failovers(client, seen)).await;
     let mut report = Report::new(seen, pid);
     if seen.leader().is_some()
         && seen.cluster.backup_store.as_ref().is_some_and(|store| store.enabled)
@@ -82,6 +83,20 @@ async fn report(client: &Client, seen: &Observation, pid: impl Fn(&str) -> Optio
         report.volumes = volumes.copies().into_iter().filter(|copies| copies.wanted > 1).collect();
     }
     report
+}
+
+/// Adds the replicated volumes whose pods could not fail over. That can take a master longer than a survey waits.
+async fn observe_failovers(client: &Client, seen: &mut Observation) {
+    let has_leader = seen.leader().is_some();
+    let Some(volumes) = seen.cluster.volumes.as_mut().filter(|volumes| has_leader && volumes.replicated > 0) else {
+        return;
+    };
+    let call = Call::get("/barque/v1/status?failover=true").deadline(LIST_DEADLINE);
+    if let Ok(mut status) = client.json(call).await
+        && let Ok(blocked) = serde_json::from_value(status["volumes"]["without_failover"].take())
+    {
+        volumes.without_failover = blocked;
+    }
 }
 
 /// Fails if there are findings of this level or above.
@@ -207,7 +222,7 @@ async fn local(dir: &Path) -> Result<Report, Error> {
     let mut seen = observe(survey::named(&client, masters).await, &[layout::kubeconfig_path(dir)]);
     let is_simulated = layout.runtime == RuntimeChoice::Sim;
     seen.local = Some(Local { is_simulated, has_gateway: pid(layout::GATEWAY).is_some() });
-    let mut report = report(&client, &seen, pid).await;
+    let mut report = report(&client, &mut seen, pid).await;
     if report.cluster.is_none() {
         report.cluster = master::cluster_id(&founder(dir, &layout));
     }

@@ -117,7 +117,11 @@ impl Observation {
     /// do not say.
     pub fn applications_tolerate(&self) -> Option<usize> {
         let nodes = self.cluster.nodes.iter().filter(|node| node.ready).count();
-        let copies = self.cluster.volumes.as_ref()?.copies_min.unwrap_or(nodes);
+        let volumes = self.cluster.volumes.as_ref()?;
+        if volumes.without_failover.count > 0 {
+            return Some(0);
+        }
+        let copies = volumes.copies_min.unwrap_or(nodes);
         Some(self.tolerates().min(copies.min(nodes).saturating_sub(1)))
     }
 

@@ -96,6 +96,9 @@ pub fn metrics(context: &RequestContext) -> Response {
 /// 405 for other methods, 403 for a heartbeat of another caller than the node, 503 when the leader cannot be reached.
 pub async fn answer(context: &RequestContext, which: BarqueApi, body: body::Incoming) -> Result<Response, Status> {
     match (which, &context.method) {
+        (BarqueApi::Status, &Method::GET) if context.query.flag("failover")? == Some(true) => {
+            Ok(reply::value(200, &context.api.cluster.status_with_failover().await?))
+        }
         (BarqueApi::Status, &Method::GET) => Ok(reply::value(200, &context.api.cluster.status())),
         (BarqueApi::Heartbeat, &Method::POST) => heartbeat(context, body).await,
         (BarqueApi::Usage, &Method::POST) => usage::report(context, body).await,

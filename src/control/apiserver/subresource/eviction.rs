@@ -1,4 +1,4 @@
-//! `/eviction`: deletes a pod unless a disruption budget refuses.
+//! `/eviction`: deletes a pod unless a disruption budget or a replicated volume refuses.
 
 use objects::Status;
 use objects::lifecycle::DeleteOptions;
@@ -16,7 +16,7 @@ const MESSAGE: &str = "k8s.io.api.policy.v1.Eviction";
 ///
 /// # Errors
 /// 404 when there is no such pod, 409 when its preconditions do not hold, 400 and 422 for invalid evictions, 429 when
-/// a disruption budget does not allow it now, 500 when several budgets select the pod.
+/// a disruption budget or a replicated volume does not allow it now, 500 when several budgets select the pod.
 pub async fn evict(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
     let dry_run = write_options::dry_run(&context.query, "CreateOptions")?;
     let mut review = body::of_kind(&context.headers, bytes, MESSAGE, "policy/v1", "Eviction")?;

@@ -8,6 +8,8 @@ use placement::claims::{self, REPLICAS, replicas};
 use replica_model::{Record, Replication};
 
 use super::{Grant, room};
+use crate::counts::Topologies;
+use crate::failover::Failover;
 use crate::filters::fits_when_empty;
 use crate::selectors::ZONE;
 use crate::storage::{ClaimKey, asks_for_replica, claim_key};
@@ -16,6 +18,7 @@ use crate::{NodeInfo, PodInfo, Snapshot};
 /// Decides about all claims that need a replica.
 pub(super) fn place(snapshot: &mut Snapshot) -> Vec<Grant> {
     let (mut decided, mut chosen) = (Vec::new(), HashMap::new());
+    let mut topologies = Topologies::default();
     for key in &snapshot.storage.requesting_claims.clone() {
         let Some((claim, volume)) = snapshot.storage.bound(key) else { continue };
         if !asks_for_replica(&claim, &volume) || claims::move_of(&volume).is_some() {
@@ -28,12 +31,9 @@ pub(super) fn place(snapshot: &mut Snapshot) -> Vec<Grant> {
                 continue;
             }
         }
-        let choice = choose(key, &volume, snapshot, &chosen);
-        if let Ok((index, false)) = choice {
-            let message = format!(
-                "the second copy goes to {}, but its pod could not run there: check its node selector, tolerations and other claims",
-                snapshot.nodes[index].name
-            );
+        let choice = choose(key, &volume, snapshot, &chosen, &mut topologies);
+        if let Ok((index, Some(obstacle))) = &choice {
+            let message = format!("the second copy goes to {}, but {obstacle}", snapshot.nodes[*index].name);
             decided.push(Grant::Refuse { about: claim_key(key), reason: "FailoverUnavailable", message });
         }
         decided.push(match choice {
@@ -61,13 +61,15 @@ fn with_node(volume: &PersistentVolume, node: &str) -> Replication {
     Replication::new(volume.metadata.uid.as_deref().unwrap_or_default(), record)
 }
 
-/// The index of the best node, and whether the pods could run there. `chosen` has the nodes that other claims have just got.
+/// The index of the best node, and why the pods could not start there now, if so. `chosen` has the nodes that other
+/// claims have just got.
 fn choose(
     key: &ClaimKey,
     volume: &PersistentVolume,
     snapshot: &Snapshot,
     chosen: &HashMap<ClaimKey, String>,
-) -> Result<(usize, bool), String> {
+    topologies: &mut Topologies,
+) -> Result<(usize, Option<String>), String> {
     let (storage, bytes) = (&snapshot.storage, claims::reserved_bytes(volume));
     let host = claims::local_node(volume).filter(|_| bytes > 0);
     let host = host.ok_or("only volumes with reserved space, as of the class \"local\", can be replicated")?;
@@ -95,16 +97,20 @@ fn choose(
             && node.accepts_replica(bytes)
             && class.is_none_or(|class| class.allows(&node.node))
     };
-    let best = snapshot.nodes.iter().enumerate().filter(|(_, node)| is_candidate(node)).max_by_key(|(_, node)| {
-        let (fits, is_apart) =
-            (pods.iter().all(|pod| fits_when_empty(pod, node)), node.label(ZONE) != primary.label(ZONE));
-        (fits, companions.contains(&node.name), node.is_open, is_apart, node.volume_room, Reverse(&node.name))
+    let failover = Failover::new(key, snapshot, topologies);
+    let best = snapshot.nodes.iter().enumerate().filter(|(_, node)| is_candidate(node)).max_by_key(|(index, node)| {
+        // Other pods may leave a node, so its labels and taints count most.
+        let could_ever_start = pods.iter().all(|pod| fits_when_empty(pod, node));
+        let has_companions = companions.contains(&node.name);
+        let could_start_now = failover.obstacle(*index).is_none();
+        let is_apart = node.label(ZONE) != primary.label(ZONE);
+        let space = node.volume_room;
+        (could_ever_start, has_companions, could_start_now, node.is_open, is_apart, space, Reverse(&node.name))
     });
-    companions.retain(|node| !present.contains(node) && *node != primary.name);
-    let suits = |node: &NodeInfo| {
-        pods.iter().all(|pod| fits_when_empty(pod, node) && companions.iter().all(|other| *other == node.name))
-    };
-    best.map(|(index, node)| (index, suits(node))).ok_or_else(|| {
+    let (index, node) = best.ok_or_else(|| {
         format!("no other schedulable node has DRBD and {} for volumes: run `barque doctor` on the nodes", room(bytes))
-    })
+    })?;
+    companions.retain(|other| !present.contains(other) && *other != primary.name && *other != node.name);
+    let apart = companions.first().map(|other| format!("another claim of its pod has its second copy on {other}"));
+    Ok((index, failover.obstacle(index).or(apart)))
 }

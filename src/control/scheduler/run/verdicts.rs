@@ -12,7 +12,7 @@ use super::mirror::Mirror;
 use crate::counts::{Counts, Topologies};
 use crate::pod::TemplateId;
 use crate::volumes::Demand;
-use crate::{PodInfo, filters};
+use crate::{ClaimKey, PodInfo, failover, filters};
 
 /// Runs all filters for the pending pods of a state.
 #[derive(Debug)]
@@ -50,6 +50,11 @@ impl Judge {
             self.last = Some((Arc::clone(&pod.template.id), Arc::new(self.judge(&pod))));
         }
         self.last.as_ref().map(|(_, verdicts)| Arc::clone(verdicts))
+    }
+
+    /// The claims with two current copies whose pods could not start beside the second, each with the reason.
+    pub fn blocked_failovers(&mut self) -> Vec<(ClaimKey, String)> {
+        failover::blocked_claims(&self.mirror.snapshot, &mut self.topologies)
     }
 
     fn judge(&mut self, pod: &PodInfo) -> Verdicts {

@@ -1,4 +1,4 @@
-//! What stops a drain: disruption budgets, and pods that kubectl refuses to evict.
+//! What stops a drain: disruption budgets, replicated volumes, and pods that kubectl refuses to evict.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use objects::selector::Labels;
 use serde_json::json;
 use state::{Stored, Term};
 
-use super::candidates;
 use super::diagnosis::Diagnosis;
+use super::{candidates, replicas};
 use crate::finding::{Cause, Finding};
 use crate::inspector::{Inspector, Purpose};
 use crate::summaries::{self, Basic, Node, PodHealth};
@@ -108,6 +108,9 @@ pub(super) fn of_drain<'a>(view: &Inspector<'a>, node: &'a Stored, purpose: Purp
     }
     if purpose == Purpose::Survey {
         return diagnosis;
+    }
+    for pod in &pods {
+        diagnosis = diagnosis.and(replicas::delays_drain(view, pod));
     }
     let has_scratch = |pod: &Stored| {
         let volumes = pod.decode::<Pod>().ok().and_then(|pod| pod.spec?.volumes);

@@ -28,6 +28,7 @@ mod pitfalls;
 mod pod;
 mod quota;
 mod references;
+mod replicas;
 mod revisions;
 mod rollout;
 mod schedule;

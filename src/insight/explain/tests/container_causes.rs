@@ -82,6 +82,16 @@ fn fix_is_offered_only_for_a_command_that_can_then_run() {
 }
 
 #[test]
+fn volume_that_the_node_does_not_serve_is_not_blamed_on_the_container() {
+    let message = format!("{} pvc-1: see its copies", placement::claims::replicas::NOT_SERVING);
+    for reason in ["CreateContainerError", "CreateContainerConfigError"] {
+        let scene = waiting(reason, &message, json!({}));
+        scene.expect("is not serving its replicated volume", "");
+        expect_without(&scene, "Correct the container");
+    }
+}
+
+#[test]
 fn fix_that_cannot_suffice_is_not_offered() {
     let limit = json!({"resources": {"limits": {"memory": "2"}}});
     waiting("CreateContainerError", "Minimum memory limit allowed is 6MB", limit).expect("its unit is bytes", "");

@@ -8,6 +8,7 @@ mod attachments;
 mod binding;
 mod classes;
 mod copies;
+mod drains;
 mod matching;
 mod moves;
 mod pods;
@@ -22,6 +23,7 @@ pub use attachments::{
 pub use binding::{bind_claim, bind_volume, request_volume, select_node, selected_node, unbind_claim};
 pub use classes::{Class, Classes};
 pub use copies::{Copies, Health};
+pub use drains::only_current_copy;
 pub use matching::{best, is_reserved_for, named_volume_fits, reaches};
 pub use moves::{MOVE_ON_DRAIN, MOVE_STATE, MOVE_TO, MOVES_TO, MoveState, begin_move, end_move, give_to, move_of};
 pub use pods::{UsedClaim, data_on_silent_node, of_pod, of_volume};

@@ -40,7 +40,8 @@ impl LocalVolumes {
     pub fn replica_device(&self, name: &str, is_replicated: bool) -> Result<Option<Arc<str>>, String> {
         match self.published.borrow().get(name) {
             None if is_replicated || self.metadata(name).exists() => Err(format!(
-                "this node is not serving the replicated volume {name}: `barque volume list` shows its copies"
+                "{} {name}: `barque volume list` shows its copies",
+                placement::claims::replicas::NOT_SERVING
             )),
             device => Ok(device.cloned()),
         }

@@ -347,6 +347,14 @@ fn claim_in_its_first_backup_is_not_told_to_enable_backups() {
 }
 
 #[test]
+fn volume_whose_pod_cannot_fail_over_tolerates_no_loss() {
+    let blocked = json!({"count": 1, "names": ["shop/data (the reason)"]});
+    let seen = with(ALL, "volumes", json!({"replicated": 1, "copies_min": 2, "without_failover": blocked}));
+    check(&seen, &["volume-no-failover"], &["shop/data (the reason)"]);
+    assert_eq!(seen.applications_tolerate(), Some(0));
+}
+
+#[test]
 fn volumes_that_lack_copies_name_their_claims() {
     check(&with(ALL, "volumes", json!({"replicated": 1, "copies_min": 2})), &[], &[]);
     for code in ["volume-unavailable", "volume-degraded", "volume-unprotected"] {

@@ -9,6 +9,8 @@ use crate::admin::status::observation::Observation;
 
 const SEE_LIST: &str = "`barque volume list` shows the cause and the remedy.";
 const PROTECT: &str = "Run `barque backup enable`, or `kubectl annotate pvc NAME volumes.barque/replicas=2`.";
+const MAKE_ROOM: &str = "Let the pod start on that node. Or move the copy: annotate the claim with \
+    `volumes.barque/replicas=1`, and then with 2.";
 
 pub fn find(seen: &Observation) -> Vec<Finding> {
     let Some(volumes) = &seen.cluster.volumes else { return Vec::new() };
@@ -18,6 +20,9 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     }
     if let Some(text) = describe(&volumes.degraded, volumes.degraded_because.as_deref()) {
         found.push(Warning.finding("volume-degraded", format!("Only one working copy is left of {text}"), SEE_LIST));
+    }
+    if let Some(text) = describe(&volumes.without_failover, None) {
+        found.push(Warning.finding("volume-no-failover", format!("No failover is possible for {text}"), MAKE_ROOM));
     }
     if let Some(text) = describe(&volumes.unprotected, None) {
         found.push(Info.finding(

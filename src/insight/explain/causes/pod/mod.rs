@@ -52,7 +52,7 @@ use state::Stored;
 use self::examined::Examined;
 use super::containers::{self, Subject};
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
-use super::{job, node, references, revisions, scheduling, shutdown, storage};
+use super::{job, node, references, replicas, revisions, scheduling, shutdown, storage};
 use crate::finding::{Cause, Finding, Severity};
 use crate::inspector::{Inspector, Purpose};
 use crate::summaries::{self, Basic, PodHealth};
@@ -91,7 +91,12 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored, purpose: Pu
     // No template causes these.
     let is_outside = matches!(
         diagnosis.findings[index].cause,
-        Cause::NodeNotReady | Cause::NoNodes | Cause::VolumeOnDeadNode | Cause::ClassMissing | Cause::ClaimUnbound
+        Cause::NodeNotReady
+            | Cause::NoNodes
+            | Cause::VolumeOnDeadNode
+            | Cause::VolumeUnavailable
+            | Cause::ClassMissing
+            | Cause::ClaimUnbound
     );
     if !health.is_ready
         && !is_outside
@@ -222,7 +227,8 @@ fn not_started(subject: &Subject<'_, '_>) -> Finding {
     let is_stuck = seconds_on_node(subject) > PATIENCE_SECONDS;
     let node_name = stored.meta().field("spec.nodeName");
     let archived = failure.as_ref().and_then(|(_, message)| archived_data::diagnose(owner, node_name, message));
-    match (range.or(archived), failure) {
+    let not_served = failure.as_ref().and_then(|(_, message)| replicas::not_served(subject, message));
+    match (range.or(archived).or(not_served), failure) {
         (Some(finding), _) => finding,
         (_, Some((reason, message))) if reason == "FailedCreatePodSandBox" => Cause::StartFailed
             .problem(format!("The node fails to create the sandbox for a pod of {owner}."))

@@ -9,6 +9,7 @@ use super::examined::Examined;
 use super::log::mentions;
 use super::{command, config_errors, environment, files, image};
 use crate::causes::diagnosis::Diagnosis;
+use crate::causes::replicas;
 use crate::finding::Cause;
 use crate::text::between;
 
@@ -47,6 +48,9 @@ pub(super) fn hook_failure<'a>(one: &Examined<'_, 'a>, message: &str) -> Diagnos
 }
 
 pub(super) fn failure<'a>(one: &Examined<'_, 'a>, message: &str) -> Diagnosis<'a> {
+    if let Some(finding) = replicas::not_served(one.subject, message) {
+        return finding.into();
+    }
     let is_missing =
         mentions(message, "executable file not found") || message.contains("exec:") && message.contains("no such file");
     let clue = command::not_a_program(one, message)
