@@ -1,6 +1,6 @@
 //! `barque undelete`: asks a master how to undo a deletion, and creates the objects with the user's own permissions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use base::Backoff;
@@ -19,8 +19,8 @@ use crate::args::Output;
 use crate::insight::args::UndeleteArgs;
 use crate::insight::request;
 
-/// How long a restored CRD may take until its kind is served.
-const ESTABLISHED_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a restored CRD may take until its kind is served, and a quota until it is enforced.
+const EFFECTIVE_DEADLINE: Duration = Duration::from_secs(10);
 /// How long the deletion of claims and volumes is awaited: more than the default grace period of their pods.
 const DELETION_DEADLINE: Duration = Duration::from_secs(45);
 /// How often a patch of owner references is repeated after a conflict.
@@ -92,6 +92,8 @@ pub async fn run(args: UndeleteArgs) -> Result<(), Error> {
     } else {
         perform(&client, &restoration, progress).await
     };
+    // Masters up to release 0.4.0 do not say which losses are failures.
+    let is_incomplete = restoration.steps.is_empty() || restoration.losses.iter().any(|loss| loss.failure);
     let report = Report { lost, notes: restoration.notes, objects };
     request::show(args.cluster.output, &report, || report.notes.iter().map(|note| paragraph("", note)).collect());
     if is_refused {
@@ -99,6 +101,11 @@ pub async fn run(args: UndeleteArgs) -> Result<(), Error> {
         return Err(Error::Insight(message.to_owned()));
     }
     match report.objects.iter().filter(|restored| restored.error.is_some()).count() {
+        0 if is_incomplete && !args.dry_run => Err(Error::Insight(
+            "failed to restore all that was deleted: see the causes above. If the cluster has a backup store, `barque \
+             restore namespace/NAME` creates what is missing"
+                .to_owned(),
+        )),
         0 => Ok(()),
         failed => Err(Error::Insight(format!(
             "failed to restore {}: remove the cause, and undelete them or their namespace again",
@@ -137,7 +144,7 @@ async fn omitted_claim(client: &Client, steps: &[Step]) -> Result<Option<Loss>, 
                     let text = format!(
                         "PersistentVolumeClaim {namespace}/{name} would be empty: undelete it first, or upgrade all masters."
                     );
-                    return Ok(Some(Loss { text: printable(&text), data: true, pending: false }));
+                    return Ok(Some(Loss { text: printable(&text), data: true, pending: false, failure: false }));
                 }
             }
         }
@@ -148,7 +155,14 @@ async fn omitted_claim(client: &Client, steps: &[Step]) -> Result<Option<Loss>, 
 /// Carries out a restoration, also one that loses data. `progress` gets each result as soon as it is known.
 pub async fn perform(client: &Client, restoration: &Restoration, progress: impl Fn(&Restored)) -> Vec<Restored> {
     let uids = restoration.owners.iter().map(|uid| (uid.clone(), json!(uid))).collect();
-    let mut restorer = Restorer { client, uids, orphans: Vec::new(), has_new_namespace: false };
+    let mut restorer = Restorer {
+        client,
+        uids,
+        operated: &restoration.operated,
+        adopting: HashSet::new(),
+        orphans: Vec::new(),
+        has_new_namespace: false,
+    };
     let mut results = Vec::new();
     let mut report = |step: &Step, outcome| {
         let restored = Restored::new(step, outcome);
@@ -185,6 +199,17 @@ fn owners_of(object: &Value) -> &[Value] {
     object["metadata"]["ownerReferences"].as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Whether later steps can rely on an object: a CRD's kind is served, and a quota is enforced.
+fn is_effective(step: &Step, object: &Value) -> bool {
+    match step.object.resource.as_str() {
+        "customresourcedefinitions.apiextensions.k8s.io" => {
+            objects::conditions::is_true(&object["status"], "Established")
+        }
+        "resourcequotas" => object["spec"]["hard"].is_null() || object["status"]["hard"].is_object(),
+        _ => true,
+    }
+}
+
 /// The key of an owner reference in managed fields.
 fn field_key(uid: &Value) -> String {
     format!("k:{}", json!({"uid": uid}))
@@ -195,6 +220,10 @@ struct Restorer<'a> {
     client: &'a Client,
     /// The present uid of each object that exists, by its former one.
     uids: HashMap<String, Value>,
+    /// See [`Restoration::operated`].
+    operated: &'a BTreeSet<String>,
+    /// The former uids of those among them whose operator has yet to adopt their claims.
+    adopting: HashSet<String>,
     /// The objects that were created before an owner.
     orphans: Vec<&'a Step>,
     has_new_namespace: bool,
@@ -207,7 +236,11 @@ impl<'a> Restorer<'a> {
         let mut owners = owners_of(object).to_vec();
         let known = owners.len();
         for former in owners_of(&step.manifest) {
-            let uid = former["uid"].as_str().and_then(|uid| self.uids.get(uid));
+            let former_uid = former["uid"].as_str().unwrap_or_default();
+            if step.object.kind == "PersistentVolumeClaim" && self.adopting.contains(former_uid) {
+                continue;
+            }
+            let uid = self.uids.get(former_uid);
             let Some(uid) = uid.filter(|uid| owners.iter().all(|owner| owner["uid"] != **uid)) else { continue };
             let mut owner = former.clone();
             owner["uid"] = uid.clone();
@@ -246,19 +279,29 @@ impl<'a> Restorer<'a> {
                 (self.client.patch(&with_manager(&own), PatchKind::Merge, &manifest).await?, "restored")
             }
             Err(error) if error.is_already_exists() => (self.client.get(&own).await?, "exists"),
+            // Admission comes before the check of the name, so a full quota refuses an object that exists too.
+            Err(error) if matches!(error.code(), Some(400 | 403 | 422 | 500)) => {
+                (self.client.get(&own).await.map_err(|_| error)?, "exists")
+            }
             outcome => (outcome?, "restored"),
         };
+        if !object["metadata"]["deletionTimestamp"].is_null() {
+            return Err(Error::Insight(
+                "it is still being deleted: wait until it is gone, or ask `barque why`".to_owned(),
+            ));
+        }
         let volume = &manifest["spec"]["volumeName"];
         if step.object.kind == "PersistentVolumeClaim" && volume.is_string() && object["spec"]["volumeName"] != *volume
         {
             return Err(Error::Insight("a new claim has just taken its name".to_owned()));
         }
         self.uids.insert(step.uid.clone(), object["metadata"]["uid"].clone());
-        if result == "restored" {
-            self.has_new_namespace |= step.object.kind == "Namespace";
-            if step.object.kind == "CustomResourceDefinition" {
-                self.wait_until_established(step).await;
-            }
+        if self.operated.contains(&step.uid) && (result == "restored" || object["status"].is_null()) {
+            self.adopting.insert(step.uid.clone());
+        }
+        self.has_new_namespace |= result == "restored" && step.object.kind == "Namespace";
+        if !is_effective(step, &object) {
+            self.wait_until_effective(step).await;
         }
         let former = owners_of(&step.manifest);
         // If an earlier attempt has created it, its managed fields still name the former owner.
@@ -271,29 +314,33 @@ impl<'a> Restorer<'a> {
         Ok(result)
     }
 
-    /// Gives up silently: the creation of the definition's objects then fails, and says why.
-    async fn wait_until_established(&self, step: &Step) {
+    /// Gives up silently: the creation of a definition's objects then fails and says why, and a quota applies later.
+    async fn wait_until_effective(&self, step: &Step) {
         let path = format!("{}?fieldSelector={}", step.path, encode(&format!("metadata.name={}", step.object.name)));
         let watch_once = async || {
             let mut watch = self.client.watch(&path, None).await.ok()?;
-            while !objects::conditions::is_true(&watch.next().await?.ok()?.object["status"], "Established") {}
+            while !is_effective(step, &watch.next().await?.ok()?.object) {}
             Some(())
         };
-        let established = async {
+        let effective = async {
             // A watch ends with its master.
             let mut backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
             while watch_once().await.is_none() {
                 backoff.wait().await;
             }
         };
-        let _ = tokio::time::timeout(ESTABLISHED_DEADLINE, established).await;
+        let _ = tokio::time::timeout(EFFECTIVE_DEADLINE, effective).await;
     }
 
     /// Adds the references to owners that were restored after this dependent, unless a controller has done so.
     async fn adopt(&self, step: &Step) -> Result<(), client::Error> {
         let (path, mut conflicts) = (path_of(step), 0);
         loop {
-            let mut object = self.client.get(&path).await?;
+            let mut object = match self.client.get(&path).await {
+                // Its controller has adopted it, and has no use for it.
+                Err(error) if error.is_not_found() => return Ok(()),
+                found => found?,
+            };
             if !self.add_owners(step, &mut object) {
                 return Ok(());
             }

@@ -1,6 +1,7 @@
 //! Backups to a store, and restores from it. Pods are simulated, so volumes are directories that tests write to.
 
 mod access;
+mod chart;
 mod clocks;
 mod csi;
 mod driver;
@@ -8,6 +9,7 @@ mod faults;
 mod https;
 mod inheritance;
 mod interruptions;
+mod namespaces;
 mod restores;
 mod runs;
 mod servers;

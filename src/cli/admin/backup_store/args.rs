@@ -171,6 +171,9 @@ pub struct RestoreArgs {
     /// Create the claims of a namespace that have no backup with empty volumes
     #[arg(long)]
     pub without_data: bool,
+    /// Create and start the objects of a namespace's copy even if they point to the original
+    #[arg(long, requires = "copy")]
+    pub keep_references: bool,
     /// Restore a claim that was restored within a week, or from the same backup
     #[arg(long)]
     pub again: bool,

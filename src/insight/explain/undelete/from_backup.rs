@@ -2,104 +2,137 @@
 
 use std::collections::BTreeSet;
 
-use backup_model::restore;
-use objects::{Resource, conditions, pod_phase};
+use objects::{CompactSort, conditions, pod_phase};
 use placement::claims;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::backed_up::{BackedUp, HISTORY, owners};
+use super::copy::{self, CopyOptions};
 use super::manifest::{self, remove};
-use super::{Restoration, volumes};
+use super::{Restoration, Step, volumes};
 use crate::finding::ObjectRef;
+use crate::text::names;
 
 /// Resources whose objects their controller creates again.
 const DERIVED: [&str; 5] =
     ["pods", "replicasets.apps", "controllerrevisions.apps", "jobs.batch", "endpointslices.discovery.k8s.io"];
 
-/// The steps for the objects of a namespace. Claims come back unbound. A `copy` has that name, takes no traffic from
-/// the original, and runs no jobs.
-pub fn from_backup(objects: &[(String, Value)], copy: Option<&str>) -> Restoration {
-    let text = |object: &Value, path: &str| object.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let selecting =
-        objects.iter().filter(|(resource, it)| resource == "services" && it["spec"]["selector"].is_object());
-    let selecting: BTreeSet<String> = selecting.map(|(_, service)| text(service, "/metadata/name")).collect();
+/// The steps for the objects of a namespace, each with its resource. Claims come back unbound.
+pub fn from_backup(objects: &[(String, Value)], copy: Option<&CopyOptions<'_>>) -> Restoration {
+    let backed_up =
+        |(resource, object): &(String, Value)| BackedUp { resource: resource.clone(), object: object.clone() };
+    let mut all: Vec<BackedUp> = objects.iter().map(backed_up).collect();
+    // Controllers tell old revisions from new ones by the order of their creation.
+    all.compact_sort_by_key(|one| one.text("/metadata/creationTimestamp").to_owned());
     let mut out = Restoration::default();
-    for (resource, object) in objects {
-        let (kind, name) = (text(object, "/kind"), text(object, "/metadata/name"));
-        if is_transient(resource, object) || resource == "endpoints" && selecting.contains(&name) {
-            continue;
+    let mut kept = select(&all, &mut out.notes);
+    if let Some(options) = copy {
+        kept = copy::make(kept, &all, options, &mut out.notes);
+    }
+    for mut one in kept {
+        if one.resource == volumes::CLAIMS {
+            claims::unbind_claim(&mut one.object);
+            claims::end_restore(&mut one.object);
+            remove(&mut one.object, "/spec", &["dataSource", "dataSourceRef"]);
         }
-        if let Some(reason) = omission(resource, copy.is_some()) {
-            out.notes.push(format!("{kind} {name} is left out: {reason}."));
-            continue;
-        }
-        let mut object = object.clone();
-        if resource == volumes::CLAIMS {
-            claims::unbind_claim(&mut object);
-            claims::end_restore(&mut object);
-            remove(&mut object, "/spec", &["dataSource", "dataSourceRef"]);
-        }
-        out.notes.extend(
-            copy.and_then(|copy| adapt(resource, &mut object, copy)).map(|what| format!("{kind} {name} {what}.")),
-        );
-        let (namespace, name) = (text(&object, "/metadata/namespace"), text(&object, "/metadata/name"));
-        let reference = ObjectRef { kind, resource: resource.clone(), namespace, name };
-        out.steps.push(manifest::creation(reference, &text(&object, "/metadata/uid"), object));
+        out.notes.extend(difference(&one));
+        let reference = ObjectRef {
+            kind: one.text("/kind").to_owned(),
+            resource: one.resource.clone(),
+            namespace: one.text("/metadata/namespace").to_owned(),
+            name: one.name().to_owned(),
+        };
+        let uid = one.uid().to_owned();
+        out.add_operated(&one.resource, &uid, &one.object);
+        out.steps.push(manifest::creation(reference, &uid, one.object));
     }
     out.sort();
     out
 }
 
-/// Whether the cluster creates an object again, or it had ended.
-fn is_transient(resource: &str, object: &Value) -> bool {
-    let (metadata, status) = (&object["metadata"], &object["status"]);
-    let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
-    owners.any(|owner| owner["kind"] == "Pod" || owner["controller"] == true && DERIVED.contains(&resource))
-        || !metadata["deletionTimestamp"].is_null() && resource != volumes::CLAIMS
-        || match resource {
-            "pods" => status["phase"].as_str().is_some_and(pod_phase::is_terminal),
-            "jobs.batch" => conditions::is_true(status, "Complete") || conditions::is_true(status, "Failed"),
-            "configmaps" => metadata["name"] == "kube-root-ca.crt",
-            _ => resource == "leases.coordination.k8s.io" || resource.ends_with(".barque"),
-        }
-}
-
-fn omission(resource: &str, is_copy: bool) -> Option<&'static str> {
-    let parsed = Resource::from(resource);
-    let is_route = resource == "ingresses.networking.k8s.io"
-        || parsed.group() == "gateway.networking.k8s.io"
-        || parsed.plural().starts_with("ingressroute");
-    match resource {
-        claims::SNAPSHOTS => Some("backups do not have the data of snapshots"),
-        "jobs.batch" if is_copy => Some("it would run twice"),
-        _ => (is_copy && is_route).then_some("it would take requests from the original"),
+impl Restoration {
+    /// Takes into account which objects of a backup exist in the cluster. A workload that exists keeps its own history:
+    /// an old ReplicaSet would run its old pods again.
+    pub fn adapt_to_existing(&mut self, exists: &dyn Fn(&Step) -> bool) {
+        let existing: BTreeSet<String> =
+            self.steps.iter().filter(|step| exists(step)).map(|step| step.uid.clone()).collect();
+        self.steps.retain(|step| {
+            let mut uids = owners(&step.manifest).filter_map(|owner| owner["uid"].as_str());
+            !HISTORY.contains(&step.object.resource.as_str()) || !uids.any(|uid| existing.contains(uid))
+        });
+        self.note_adoptions(&existing);
     }
 }
 
-/// Moves an object into the copy, and says what else has changed.
-fn adapt(resource: &str, object: &mut Value, copy: &str) -> Option<&'static str> {
-    let field = if resource == "namespaces" { "name" } else { "namespace" };
-    let original = std::mem::replace(&mut object["metadata"][field], json!(copy));
-    match resource {
-        "cronjobs.batch" => restore::suspend(object).then_some("is suspended until `barque restore cronjobs`"),
-        "rolebindings.rbac.authorization.k8s.io" => {
-            let subjects = object.get_mut("subjects")?.as_array_mut()?.iter_mut();
-            subjects.filter(|subject| subject["namespace"] == original).for_each(|it| it["namespace"] = json!(copy));
-            None
+/// The objects that come back. The notes name those that a user could miss.
+fn select(all: &[BackedUp], notes: &mut Vec<String>) -> Vec<BackedUp> {
+    let selecting = all.iter().filter(|one| one.resource == "services" && one.object["spec"]["selector"].is_object());
+    let selecting: BTreeSet<&str> = selecting.map(BackedUp::name).collect();
+    let is_deleting = |one: &BackedUp| !one.object["metadata"]["deletionTimestamp"].is_null();
+    let workloads = all.iter().filter(|one| !one.is_custom() && !is_deleting(one));
+    let workloads: BTreeSet<&str> = workloads.map(BackedUp::uid).collect();
+    let mut kept = Vec::new();
+    let mut finished = Vec::new();
+    let mut deleting = Vec::new();
+    for one in all {
+        let controller = one.controller().and_then(|owner| owner["uid"].as_str());
+        let is_history =
+            HISTORY.contains(&one.resource.as_str()) && controller.is_some_and(|it| workloads.contains(it));
+        if is_history && !is_deleting(one) {
+            kept.push(one.clone());
+        } else if is_recreated(one) || (one.resource == "endpoints" && selecting.contains(one.name())) {
+            continue;
+        } else if is_deleting(one) && one.resource != volumes::CLAIMS {
+            deleting.push(one.title());
+        } else if has_finished(one) {
+            finished.push(one.title());
+        } else if one.resource == claims::SNAPSHOTS {
+            notes.push(format!("{} is left out: backups do not have the data of snapshots.", one.title()));
+        } else {
+            kept.push(one.clone());
         }
-        "services" => {
-            if object["spec"]["clusterIP"] != "None" {
-                remove(object, "/spec", &["clusterIP", "clusterIPs"]);
-            }
-            let spec = object["spec"].as_object_mut()?;
-            let is_exposed = matches!(spec.get("type").and_then(Value::as_str), Some("NodePort" | "LoadBalancer"));
-            if spec.remove("externalIPs").is_none() && !is_exposed {
-                return None;
-            }
-            let of_exposure = ["type", "externalTrafficPolicy", "healthCheckNodePort", "allocateLoadBalancerNodePorts"];
-            spec.retain(|field, _| !of_exposure.contains(&field.as_str()) && !field.starts_with("loadBalancer"));
-            spec.get_mut("ports")?.as_array_mut()?.iter_mut().for_each(|port| remove(port, "", &["nodePort"]));
-            Some("is reachable only inside the cluster")
-        }
-        _ => None,
     }
+    if !finished.is_empty() {
+        notes.push(format!("What had finished is left out, because it would run again: {}.", names(&finished)));
+    }
+    if !deleting.is_empty() {
+        notes.push(format!("What was being deleted is left out: {}.", names(&deleting)));
+    }
+    kept
+}
+
+/// Whether the cluster or a controller creates an object again.
+fn is_recreated(one: &BackedUp) -> bool {
+    let resource = one.resource.as_str();
+    owners(&one.object).any(|owner| owner["kind"] == "Pod")
+        || (one.controller().is_some() && DERIVED.contains(&resource))
+        || (resource == "configmaps" && one.name() == "kube-root-ca.crt")
+        || resource == "leases.coordination.k8s.io"
+        || resource.ends_with(".barque")
+}
+
+fn has_finished(one: &BackedUp) -> bool {
+    let status = &one.object["status"];
+    match one.resource.as_str() {
+        "pods" => pod_phase::is_terminal(one.text("/status/phase")),
+        "jobs.batch" => conditions::is_true(status, "Complete") || conditions::is_true(status, "Failed"),
+        _ => false,
+    }
+}
+
+/// What the user has to do about an object that was backed up in the middle of a change.
+fn difference(one: &BackedUp) -> Option<String> {
+    // The ReplicaSets of a Deployment keep the state of its rollout.
+    if one.resource != "deployments.apps" && manifest::has_unfinished_rollout(&one.resource, &one.object) {
+        return Some(format!(
+            "{} was in the middle of a rollout. All its pods get the newest template; `kubectl rollout undo` returns to \
+             the one before.",
+            one.title()
+        ));
+    }
+    let is_pending = one.is_helm_release() && one.text("/metadata/labels/status").starts_with("pending");
+    is_pending.then(|| {
+        let release = one.text("/metadata/labels/name");
+        format!("Helm was changing the release {release}. It refuses upgrades until `helm rollback {release}`.")
+    })
 }

@@ -24,6 +24,16 @@ pub(super) fn creation(object: ObjectRef, uid: &str, mut manifest: Value) -> Ste
     Step { object, uid: uid.to_owned(), path, manifest }
 }
 
+/// Whether the status of a workload shows pods of an earlier template.
+pub(super) fn has_unfinished_rollout(resource: &str, workload: &Value) -> bool {
+    let count = |field: &str| workload["status"][field].as_i64().unwrap_or(0);
+    match resource {
+        "deployments.apps" | "statefulsets.apps" => count("updatedReplicas") < count("replicas"),
+        "daemonsets.apps" => count("updatedNumberScheduled") < count("currentNumberScheduled"),
+        _ => false,
+    }
+}
+
 /// Whether a client has set this field of the spec, and not the cluster.
 fn is_pinned(object: &Value, field: &str) -> bool {
     let mut entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();

@@ -1,10 +1,14 @@
 //! `barque undelete`: the manifests that bring back a deleted object with what went with it, and what cannot come back.
 //! The caller creates them like any other objects. So undelete needs no rights or write path of its own.
 
+mod backed_up;
 mod claims;
+mod copy;
 mod from_backup;
 mod manifest;
 mod mounts;
+#[cfg(test)]
+mod tests;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +19,7 @@ use serde_json::Value;
 use state::journal::{DEFINITIONS, Entry, Verb};
 
 use self::claims::Claims;
+pub use self::copy::CopyOptions;
 pub use self::from_backup::from_backup;
 use self::mounts::Mounts;
 use self::volumes::CLAIMS;
@@ -28,7 +33,10 @@ pub const PATH: &str = "/barque/v1/undelete";
 /// The most other deletions of the object that a note names.
 const OTHER_DELETIONS_MAX: usize = 5;
 /// The order of creation by kind. Other kinds come at the empty name: after configuration, before workloads.
-const ORDER: [&str; 19] = [
+///
+/// A quota comes after what it had admitted, which it may refuse by now, and before all that creates pods. The history of
+/// a workload comes before the workload, whose controller would begin a new one.
+const ORDER: [&str; 22] = [
     "CustomResourceDefinition",
     "Namespace",
     "ServiceAccount",
@@ -41,13 +49,16 @@ const ORDER: [&str; 19] = [
     "PersistentVolume",
     "PersistentVolumeClaim",
     "Service",
+    "Pod",
+    "ResourceQuota",
+    "ControllerRevision",
+    "ReplicaSet",
     "",
     "Deployment",
     "StatefulSet",
     "DaemonSet",
     "CronJob",
     "Job",
-    "Pod",
 ];
 
 /// What is to come back.
@@ -95,6 +106,9 @@ pub struct Loss {
     /// Whether it may end by itself, when a deletion has finished.
     #[serde(default)]
     pub pending: bool,
+    /// Whether it is an object that should come back and cannot, which makes the command fail.
+    #[serde(default)]
+    pub failure: bool,
 }
 
 /// How to undo a deletion. It has the values of Secrets.
@@ -112,6 +126,10 @@ pub struct Restoration {
     /// What else the caller should know.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// The former uids of the custom resources that had a status, which does not come back. Their claims are left without
+    /// an owner: operators such as CloudNativePG take only those for restored data, and rebuild the status from them.
+    #[serde(default)]
+    pub operated: BTreeSet<String>,
 }
 
 fn is_deletion(entry: &Entry) -> bool {
@@ -183,6 +201,7 @@ pub fn restoration(view: &Inspector<'_>, request: &Request) -> Result<Restoratio
             text: format!("{} that you may not read.", counted(hidden.len(), "object")),
             data,
             pending: false,
+            failure: true,
         });
     }
     for entry in readable {
@@ -196,6 +215,7 @@ pub fn restoration(view: &Inspector<'_>, request: &Request) -> Result<Restoratio
     }
     claims.add_owned(&uids);
     claims.restore(&uids, &mut restoration)?;
+    restoration.note_adoptions(&BTreeSet::new());
     restoration.sort();
     Ok(restoration)
 }
@@ -206,13 +226,44 @@ impl Restoration {
         self.losses.iter().any(|loss| loss.data)
     }
 
+    /// Records an object that should come back, and cannot.
     fn lose(&mut self, name: &ObjectRef, why: &str) {
-        self.losses.push(Loss { text: printable(&format!("{name}: {why}.")), data: false, pending: false });
+        let text = printable(&format!("{name}: {why}."));
+        self.losses.push(Loss { text, data: false, pending: false, failure: true });
+    }
+
+    /// Records something that never comes back, by design.
+    fn omit(&mut self, name: &ObjectRef, why: &str) {
+        let text = printable(&format!("{name}: {why}."));
+        self.losses.push(Loss { text, data: false, pending: false, failure: false });
+    }
+
+    /// Adds an object to [`Self::operated`] if it is a custom resource with a status.
+    fn add_operated(&mut self, resource: &str, uid: &str, object: &Value) {
+        if backed_up::is_custom(resource) && object["status"].as_object().is_some_and(|status| !status.is_empty()) {
+            self.operated.insert(uid.to_owned());
+        }
+    }
+
+    /// Names the claims that are left for an operator to adopt. `existing` are the former uids of objects that exist.
+    fn note_adoptions(&mut self, existing: &BTreeSet<String>) {
+        let is_recreated = |uid: &str| self.operated.contains(uid) && !existing.contains(uid);
+        for step in self.steps.iter().filter(|step| step.object.resource == CLAIMS && !existing.contains(&step.uid)) {
+            for owner in backed_up::owners(&step.manifest) {
+                let [uid, kind, name] = ["uid", "kind", "name"].map(|field| owner[field].as_str().unwrap_or_default());
+                if is_recreated(uid) {
+                    self.notes.push(printable(&format!(
+                        "{} is left without an owner, for the operator of {kind} {name} to adopt.",
+                        step.object
+                    )));
+                }
+            }
+        }
     }
 
     fn lose_data(&mut self, claim: &ObjectRef, why: &str, pending: bool) {
         let text = printable(&format!("{claim}: its data cannot be restored, because {why}"));
-        self.losses.push(Loss { text, data: true, pending });
+        self.losses.push(Loss { text, data: true, pending, failure: false });
     }
 
     fn add<'a>(&mut self, view: &Inspector<'_>, claims: &mut Claims<'a>, entry: &'a Entry, is_named: bool) {
@@ -227,7 +278,7 @@ impl Restoration {
             _ => false,
         };
         if has_ended && !is_named {
-            return self.lose(&name, "it had finished, and would run again");
+            return self.omit(&name, "it had finished, and would run again");
         }
         // The cluster recreates these: the CA for each namespace, and a pod's own claim.
         let is_of_pod = manifest["metadata"]["ownerReferences"][0]["kind"] == "Pod";
@@ -240,8 +291,16 @@ impl Restoration {
         claims.add_mounted(&entry.key, &manifest);
         let spec = &manifest["spec"];
         if name.kind == "Service" && spec["selector"].is_null() && spec["type"] != "ExternalName" {
-            self.lose(&name, "it has no selector, and the journal does not keep endpoints");
+            self.omit(&name, "it has no selector, and the journal does not keep endpoints");
         }
+        if manifest::has_unfinished_rollout(&name.resource, &manifest) {
+            self.notes.push(printable(&format!(
+                "{name} was in the middle of a rollout. All its pods get the newest template; `barque history {}` shows \
+                 the earlier ones.",
+                name.arguments()
+            )));
+        }
+        self.add_operated(&name.resource, &entry.uid, &manifest);
         self.add_owners(view, entry);
         self.steps.push(manifest::step(view, entry, manifest));
     }
@@ -259,12 +318,11 @@ impl Restoration {
         }
     }
 
-    /// By kind. Configuration and data come before their owners, whose controllers would make new ones; all else comes
-    /// after its owners. A quota would refuse all others until its status is computed.
+    /// By kind. Configuration, data and history come before their owners, whose controllers would make new ones; all else
+    /// comes after its owners.
     fn sort(&mut self) {
-        let rank = |kind: &str| match kind {
-            "ResourceQuota" => Some(ORDER.len()),
-            _ => ORDER.iter().position(|known| *known == kind).or(ORDER.iter().position(|known| known.is_empty())),
+        let rank = |kind: &str| {
+            ORDER.iter().position(|known| *known == kind).or(ORDER.iter().position(|known| known.is_empty()))
         };
         let owners = |step: &Step| -> Vec<String> {
             let all = step.manifest["metadata"]["ownerReferences"].as_array().into_iter().flatten();
@@ -279,7 +337,6 @@ impl Restoration {
         };
         self.steps.compact_sort_by_key(|step| match rank(&step.object.kind) {
             early if early < rank("") => (0, early),
-            last if last == Some(ORDER.len()) => (usize::MAX, last),
             late => (depth(&step.uid), late),
         });
     }

@@ -1,6 +1,8 @@
 //! `barque restore`: shows a plan, creates missing objects with the user's permissions, and follows the cluster's work.
 
+mod alternatives;
 mod claims;
+mod existing;
 mod follow;
 mod namespace;
 mod plan;
@@ -12,6 +14,7 @@ use backup_model::restore::SUSPENDED_LABEL;
 use base::percent::encode;
 use client::PatchKind;
 use explain::text::{counted, paragraph, printable};
+use k8s_openapi::api::core::v1::Namespace;
 use serde_json::json;
 
 use self::plan::Plan;
@@ -53,6 +56,7 @@ fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
         ("--size", args.size.is_some() && !is_claim),
         ("--as", args.copy.is_some() && !is_claim && !is_namespace),
         ("--without-data", args.without_data && !is_namespace),
+        ("--keep-references", args.keep_references && !is_namespace),
         ("--namespace", args.namespace.is_some() && !is_claim && !is_cron_jobs),
         ("--at", args.at.is_some() && is_cron_jobs),
     ];
@@ -95,6 +99,11 @@ async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
 }
 
 async fn resume_cron_jobs(connection: &Connection, args: &RestoreArgs) -> Result<(), Error> {
+    if let Some(name) = &args.namespace
+        && plan::find::<Namespace>(&connection.client, "/api/v1/namespaces", name).await?.is_none()
+    {
+        return Err(refused(format!("namespace {name} does not exist: check -n")));
+    }
     let scope =
         args.namespace.as_ref().map(|namespace| format!("/namespaces/{}", encode(namespace))).unwrap_or_default();
     let listed = connection

@@ -1,15 +1,18 @@
 //! The plan for a namespace. Objects and claims that exist are left as they are, so the command can be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backup_model::api::{ClaimName, NamespaceBackup, Request};
 use backup_model::{restore, text};
-use explain::text::counted;
-use explain::undelete::from_backup;
+use explain::text::{counted, quoted};
+use explain::undelete::{CopyOptions, Step, from_backup};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use placement::claims;
 
+use super::alternatives;
 use super::claims::record_of;
+use super::existing::Existing;
 use super::plan::{Plan, claims_path, decode, find};
 use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
@@ -21,15 +24,32 @@ const CLAIMS: &str = "persistentvolumeclaims";
 pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Result<Plan, Error> {
     let NamespaceBackup { time, objects } = download(connection, name, args).await?;
     let copy = args.copy.as_deref().filter(|copy| *copy != name);
-    let (mut restoration, mut plan, namespace) = (from_backup(&objects, copy), Plan::default(), copy.unwrap_or(name));
-    let mut kinds = BTreeMap::<&str, usize>::new();
-    restoration.steps.iter().for_each(|step| *kinds.entry(&step.object.kind).or_default() += 1);
-    let kinds: Vec<String> = kinds.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-    let (count, age) = (counted(restoration.steps.len(), "object"), text::ago(time, base::clock::now()));
-    plan.lines.push(format!(
-        "Namespace {namespace} gets {count} as of {time:.0} ({age}), unless they exist: {}.",
-        kinds.join(", ")
-    ));
+    let namespace = copy.unwrap_or(name);
+    let command_to_keep = command_with("--keep-references");
+    let options = copy.map(|name| CopyOptions {
+        name,
+        keeps_references: args.keep_references,
+        command_to_keep: &command_to_keep,
+    });
+    let mut restoration = from_backup(&objects, options.as_ref());
+    let existing = Existing::read(&connection.client, namespace, &restoration.steps).await?;
+    restoration.adapt_to_existing(&|step| existing.has(step));
+    let backed_up = restoration.steps.iter().filter(|step| step.object.resource == CLAIMS);
+    let backed_up: BTreeSet<String> = backed_up.map(|step| step.object.name.clone()).collect();
+    let present_claims: BTreeSet<String> = existing.names(&claims_path(namespace)).cloned().collect();
+    let omitted =
+        alternatives::omitted_claims(connection, name, &(&backed_up | &present_claims), time, args.at).await?;
+    let mut plan = Plan::default();
+    // An undelete is no alternative to a copy.
+    if copy.is_none() && existing.has_namespace() {
+        for claim in backed_up.difference(&present_claims).chain(omitted.iter().map(|(claim, _)| claim)) {
+            plan.lines.extend(alternatives::undelete_claim(connection, &connection.claim(Some(name), claim)).await);
+        }
+    } else if copy.is_none() {
+        plan.lines.extend(alternatives::undelete_namespace(connection, name).await);
+    }
+    plan.lines.extend(describe(namespace, time, &restoration.steps, &existing));
+    plan.lines.extend(omitted.into_iter().map(|(_, line)| line));
     plan.lines.append(&mut restoration.notes);
     let originals = objects.iter().filter(|(resource, _)| resource == CLAIMS).map(|(_, claim)| decode(claim));
     let originals: Vec<PersistentVolumeClaim> = originals.collect::<Result<_, _>>()?;
@@ -80,6 +100,43 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
             .push("Restored claims get local volumes, even if they had NFS or CSI volumes that still exist.".into());
     }
     Ok(Plan { objects: restoration, ..plan })
+}
+
+/// The lines about the objects that will be created, and about those that cannot be.
+fn describe(namespace: &str, time: Timestamp, steps: &[Step], existing: &Existing) -> Vec<String> {
+    let backup = format!("the backup of {time:.0} ({})", text::ago(time, base::clock::now()));
+    let missing: Vec<&Step> = steps.iter().filter(|step| !existing.has(step)).collect();
+    if missing.is_empty() {
+        return vec![format!(
+            "Namespace {namespace} has every object of {backup}. For objects that were deleted before that, pass --at with \
+             an earlier time of `barque backup list state`."
+        )];
+    }
+    let mut kinds = BTreeMap::<&str, usize>::new();
+    for step in &missing {
+        *kinds.entry(&step.object.kind).or_default() += 1;
+    }
+    let kinds: Vec<String> = kinds.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    let mut summary =
+        format!("Namespace {namespace} gets {} of {backup}: {}.", counted(missing.len(), "object"), kinds.join(", "));
+    if missing.len() < steps.len() {
+        summary += " Those that exist are left as they are.";
+    }
+    let unserved = missing.iter().filter(|step| existing.lacks_kind(step)).map(|step| {
+        let version = step.manifest["apiVersion"].as_str().unwrap_or_default();
+        format!(
+            "The cluster lacks the kind {} of {version}, so its objects will fail: install its CRD.",
+            step.object.kind
+        )
+    });
+    [summary].into_iter().chain(unserved.collect::<BTreeSet<String>>()).collect()
+}
+
+/// This command line with one more flag, and without `--dry-run`.
+fn command_with(flag: &str) -> String {
+    let arguments = std::env::args_os().skip(1).filter(|argument| argument != "--dry-run");
+    let words: Vec<String> = arguments.map(|argument| quoted(&argument.to_string_lossy())).collect();
+    format!("barque {} {flag}", words.join(" "))
 }
 
 async fn download(connection: &Connection, name: &str, args: &RestoreArgs) -> Result<NamespaceBackup, Error> {

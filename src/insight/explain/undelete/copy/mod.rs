@@ -1,0 +1,152 @@
+//! `barque restore namespace/NAME --as COPY`: the changes that keep a copy from touching its original.
+//!
+//! A field whose meaning is known is changed to name the copy. Any other text is never rewritten: the plan names it, and
+//! what would use it does not start (`holds.rs`).
+
+mod helm;
+mod holds;
+mod references;
+
+use backup_model::restore;
+use objects::Resource;
+use serde_json::{Value, json};
+
+use self::helm::Releases;
+use self::references::Original;
+use super::backed_up::BackedUp;
+use super::manifest::remove;
+
+const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
+const EXTERNAL_DNS: [&str; 2] =
+    ["external-dns.alpha.kubernetes.io/hostname", "external-dns.alpha.kubernetes.io/internal-hostname"];
+
+/// What the user has asked of a copy.
+#[derive(Debug, Clone, Copy)]
+pub struct CopyOptions<'a> {
+    /// The copy's namespace.
+    pub name: &'a str,
+    /// Whether objects that point to the original are created and started anyway.
+    pub keeps_references: bool,
+    /// The command that does so, for the plan.
+    pub command_to_keep: &'a str,
+}
+
+/// Turns the objects that a restore would create into those of a copy. `all` are the objects of the backup.
+pub(super) fn make(
+    mut objects: Vec<BackedUp>,
+    all: &[BackedUp],
+    options: &CopyOptions<'_>,
+    notes: &mut Vec<String>,
+) -> Vec<BackedUp> {
+    let original = Original::new(all);
+    objects.retain(|one| {
+        let reason = omission(&one.resource);
+        notes.extend(reason.map(|reason| format!("{} is left out: {reason}.", one.title())));
+        reason.is_none()
+    });
+    for one in &mut objects {
+        rename(one, original.name, options.name);
+    }
+    holds::apply(&mut objects, &original, options, notes);
+    let mut releases = Releases::new(&original, all, options);
+    objects.retain_mut(|one| !one.is_helm_release() || releases.move_to_copy(one));
+    notes.extend(releases.notes());
+    for one in &mut objects {
+        let change = match one.resource.as_str() {
+            "cronjobs.batch" => {
+                restore::suspend(&mut one.object).then_some("is suspended until `barque restore cronjobs`")
+            }
+            "services" => make_internal(&mut one.object).then_some("is reachable only inside the cluster"),
+            _ => None,
+        };
+        notes.extend(change.map(|change| format!("{} {change}.", one.title())));
+    }
+    objects
+}
+
+/// Why a copy gets no object of a resource.
+fn omission(resource: &str) -> Option<&'static str> {
+    let parsed = Resource::from(resource);
+    let is_route = resource == "ingresses.networking.k8s.io"
+        || parsed.group() == "gateway.networking.k8s.io"
+        || parsed.plural().starts_with("ingressroute");
+    match resource {
+        "jobs.batch" => Some("it would run twice"),
+        _ => is_route.then_some("it would take requests from the original"),
+    }
+}
+
+/// Changes the fields that are known to mean the object's own namespace.
+fn rename(one: &mut BackedUp, original: &str, copy: &str) {
+    let metadata = &mut one.object["metadata"];
+    metadata[if one.resource == "namespaces" { "name" } else { "namespace" }] = json!(copy);
+    if metadata["annotations"][HELM_NAMESPACE] == original {
+        metadata["annotations"][HELM_NAMESPACE] = json!(copy);
+    }
+    if one.resource == "rolebindings.rbac.authorization.k8s.io" {
+        for subject in one.object.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten() {
+            rename_subject(subject, original, copy);
+        }
+    } else if !one.is_custom() {
+        rename_in_selectors(&mut one.object, original, copy);
+    }
+}
+
+fn rename_subject(subject: &mut Value, original: &str, copy: &str) {
+    if subject["namespace"] == original {
+        subject["namespace"] = json!(copy);
+    }
+    let name = subject["name"].as_str().unwrap_or_default().to_owned();
+    if let Some(account) = name.strip_prefix(&format!("system:serviceaccount:{original}:")) {
+        subject["name"] = json!(format!("system:serviceaccount:{copy}:{account}"));
+    } else if name == format!("system:serviceaccounts:{original}") {
+        subject["name"] = json!(format!("system:serviceaccounts:{copy}"));
+    }
+}
+
+/// Changes the terms of pod affinity and the peers of NetworkPolicies that select the original by its name. Otherwise the
+/// pods of the copy would repel those of the original, and would be allowed to reach them instead of each other.
+fn rename_in_selectors(value: &mut Value, original: &str, copy: &str) {
+    match value {
+        Value::Array(all) => all.iter_mut().for_each(|one| rename_in_selectors(one, original, copy)),
+        Value::Object(fields) => {
+            let is_affinity_term = fields.contains_key("topologyKey");
+            for (key, field) in fields {
+                if (key == "namespaceSelector" && field.is_object()) || (key == "namespaces" && is_affinity_term) {
+                    replace_strings(field, original, copy);
+                } else {
+                    rename_in_selectors(field, original, copy);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn replace_strings(value: &mut Value, old: &str, new: &str) {
+    match value {
+        Value::String(text) if text == old => new.clone_into(text),
+        Value::Array(all) => all.iter_mut().for_each(|one| replace_strings(one, old, new)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| replace_strings(field, old, new)),
+        _ => {}
+    }
+}
+
+/// Takes the original's addresses and ports from a Service. Returns whether it was reachable from outside.
+fn make_internal(service: &mut Value) -> bool {
+    remove(service, "/metadata/annotations", &EXTERNAL_DNS);
+    if service["spec"]["clusterIP"] != "None" {
+        remove(service, "/spec", &["clusterIP", "clusterIPs"]);
+    }
+    let Some(spec) = service["spec"].as_object_mut() else { return false };
+    let is_exposed = matches!(spec.get("type").and_then(Value::as_str), Some("NodePort" | "LoadBalancer"));
+    if spec.remove("externalIPs").is_none() && !is_exposed {
+        return false;
+    }
+    let of_exposure = ["type", "externalTrafficPolicy", "healthCheckNodePort", "allocateLoadBalancerNodePorts"];
+    spec.retain(|field, _| !of_exposure.contains(&field.as_str()) && !field.starts_with("loadBalancer"));
+    for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
+        remove(port, "", &["nodePort"]);
+    }
+    true
+}
