@@ -12,6 +12,7 @@ mod interruptions;
 mod namespaces;
 mod restores;
 mod runs;
+mod sequences;
 mod servers;
 mod setup;
 mod site;

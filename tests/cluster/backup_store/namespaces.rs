@@ -183,7 +183,6 @@ fn restore_and_undelete_fail_if_an_object_does_not_come_back() {
     shop.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "held", "finalizers": ["example.com/hold"]}}));
     shop.back_up();
-    shop.refused("restore cronjobs -n shpo", "namespace shpo does not exist");
 
     shop.kubectl("delete configmap/held --wait=false");
     shop.refused("restore namespace/shop", "still being deleted");

@@ -14,7 +14,6 @@ use backup_model::restore::SUSPENDED_LABEL;
 use base::percent::encode;
 use client::PatchKind;
 use explain::text::{counted, paragraph, printable};
-use k8s_openapi::api::core::v1::Namespace;
 use serde_json::json;
 
 use self::plan::Plan;
@@ -99,11 +98,6 @@ async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
 }
 
 async fn resume_cron_jobs(connection: &Connection, args: &RestoreArgs) -> Result<(), Error> {
-    if let Some(name) = &args.namespace
-        && plan::find::<Namespace>(&connection.client, "/api/v1/namespaces", name).await?.is_none()
-    {
-        return Err(refused(format!("namespace {name} does not exist: check -n")));
-    }
     let scope =
         args.namespace.as_ref().map(|namespace| format!("/namespaces/{}", encode(namespace))).unwrap_or_default();
     let listed = connection
