@@ -18,6 +18,7 @@ mod quorum;
 mod releases;
 mod repair;
 mod replica_agents;
+mod replica_faults;
 mod replica_placement;
 mod replicated_volumes;
 mod setup;
