@@ -48,7 +48,7 @@ pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey
             recovery.store.location, owner.cluster
         ));
     }
-    let generations = state_generations(&*bucket).await.map_err(failed)?;
+    let generations = state_generations(&*bucket, owner.is_some()).await.map_err(failed)?;
     let mut backups = list_backups(recovery, &generations).await?;
     let newest = newest_state(scratch, recovery, &backups).await?;
     if let Some(newest) = &newest {
@@ -58,13 +58,14 @@ pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey
     Ok(Survey { ownership: owner.map_or(0, |owner| owner.number), backups, newest })
 }
 
-/// The generations of the state's repositories.
-pub(super) async fn state_generations(bucket: &dyn Bucket) -> Result<BTreeSet<u32>, bucket::Error> {
+/// The generations of the state's repositories. Only a store with an owner is searched for unlisted ones: a directory
+/// without one counts as not mounted, and cannot be read.
+pub(super) async fn state_generations(bucket: &dyn Bucket, has_owner: bool) -> Result<BTreeSet<u32>, bucket::Error> {
     let files = bucket.list("state/").await?;
     let mut generations: BTreeSet<u32> =
         files.iter().filter_map(|(path, _)| path.split('/').nth(1)?.parse().ok()).collect();
     let mut next = generations.last().map_or(1, |last| last.saturating_add(1));
-    while bucket.exists(&format!("state/{next}/config")).await? && generations.insert(next) {
+    while has_owner && bucket.exists(&format!("state/{next}/config")).await? && generations.insert(next) {
         next = next.saturating_add(1);
     }
     Ok(generations)

@@ -28,7 +28,7 @@ pub(super) async fn configure(service: &Service, wanted: Configuration) -> Resul
     let current = known.as_ref().map(|settings| sealed::open(&service.seal, settings)).transpose()?;
     let bucket = bucket::open(&wanted.store).map_err(store_error)?;
     let owner = owners::read(&*bucket).await.map_err(store_error)?;
-    let has_backups = !catalog::state_generations(&*bucket).await.map_err(store_error)?.is_empty();
+    let has_backups = !catalog::state_generations(&*bucket, owner.is_some()).await.map_err(store_error)?.is_empty();
     let key = choose_key(cluster, &wanted, current.as_ref(), owner.as_ref(), has_backups).map_err(refused)?;
     let id = key.id();
     let same = known.as_ref().filter(|known| known.id == id);
