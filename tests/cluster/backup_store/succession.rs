@@ -14,10 +14,14 @@ use crate::deployed::{Place, kubectl};
 /// A backed-up shop with a floating address, which no simulated node can hold.
 fn shop_with_address() -> Shop {
     let shop = Shop::protected(1, 1);
+    // A pool hands out addresses only while a node is in its network.
+    shop.apply(&json!({"apiVersion": "v1", "kind": "Node",
+        "metadata": {"name": "away", "annotations": {"network.barque/networks": "192.0.2.11/24"}}}));
     shop.apply(&json!({"apiVersion": "network.barque/v1", "kind": "AddressPool", "metadata": {"name": "lan"},
         "spec": {"addresses": ["192.0.2.50"]}}));
     shop.kubectl("create service loadbalancer web --tcp=80");
     await_address(&shop.cluster.kubeconfig(), "NoEligibleNode");
+    shop.kubectl("delete node away");
     shop
 }
 
