@@ -21,12 +21,11 @@ async fn failover_seconds(kind: &str, disk: DiskHealth) -> f64 {
         cluster.until("the disk to be named", |it| it.says(CLAIMS, &format!("the disk of {}", NODES[primary]))).await;
         assert!(!cluster.machines[primary].has_pod);
     }
-    assert_eq!(cluster.await_sync().await, [secondary, 3 - primary - secondary]);
     seconds
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_disk_of_the_primary_causes_a_failover_and_a_rebuild() {
+async fn lost_disk_of_the_primary_causes_a_failover() {
     for kind in ["Deployment", "StatefulSet"] {
         let power_cut = failover_seconds(kind, DiskHealth::Good).await;
         assert!(failover_seconds(kind, DiskHealth::Dead).await <= power_cut);

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use replica_model::api::{DiskFault, Message, Report};
+use replica_model::api::Message;
+#[cfg(test)]
+use replica_model::api::{DiskFault, Report};
 use replica_model::drbd::{Connection, DiskState};
 use replica_model::{Action, Attachments, Link, LocalState, Phase, Record, Request, Version, decide};
 
@@ -198,7 +200,7 @@ impl Machine {
         if self.disk_health == DiskHealth::Hung {
             return None;
         }
-        let record = self.files.record.clone()?;
+        let record = self.files.record.as_ref()?;
         let connection = self.device.status().map_or(Connection::StandAlone, |status| status.connection);
         let link = &mut self.memory.link;
         link.set_peer(if record.primary.node == name { &record.secondary.node } else { &record.primary.node });
@@ -213,7 +215,7 @@ impl Machine {
         {
             self.files.connected_attachments = Some(attachments);
         }
-        let action = decide(name, &record, &self.observe());
+        let action = decide(name, record, &self.observe());
         if action.is_none() && self.stalled_since.is_some_and(|since| self.clock - since >= LINK_STALL) {
             self.memory.link.note_stall(self.clock);
             return Some(Action::Disconnect);
@@ -229,6 +231,7 @@ impl Machine {
         self.disk_health == DiskHealth::BadBlock && self.has_pod && self.files.record.as_ref().is_some_and(is_tested)
     }
 
+    #[cfg(test)]
     pub fn report(&self) -> Report {
         let disk_fault = match self.disk_health {
             DiskHealth::Dead | DiskHealth::Full => Some(DiskFault::Failed),
