@@ -15,7 +15,7 @@
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
 /// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`],
 ///    [`REPLICATED_VOLUMES`] and [`ACCESS_RECORDS`].
-/// 4. Release 0.5.0: [`REPLICA_REPAIR`], [`BACKUP_RUNS`], [`CHECKED_RESTORES`] and [`SITE_SUCCESSION`].
+/// 4. Release 0.5.0: [`BACKUP_RUNS`], [`CHECKED_RESTORES`] and [`SITE_SUCCESSION`].
 pub const LEVEL: u32 = 4;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -49,10 +49,6 @@ pub const REPLICATED_VOLUMES: u32 = 3;
 
 /// The level from which credentials are recorded and can be revoked. Older masters would ignore those records.
 pub const ACCESS_RECORDS: u32 = 3;
-
-/// The level from which the records of replicated volumes track damaged and incomplete copies. Older masters would drop
-/// those fields, and refuse the requests that set them.
-pub const REPLICA_REPAIR: u32 = 4;
 
 /// The level from which a backup run can be cancelled, and a pod's claims are backed up together. Older leaders know neither.
 pub const BACKUP_RUNS: u32 = 4;
