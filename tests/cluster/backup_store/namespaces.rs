@@ -167,6 +167,10 @@ fn plan_names_the_undelete_and_the_earlier_backup_that_have_more() {
     shop.kubectl("delete namespace shop");
     let plan = output(&shop, "restore namespace/shop --dry-run");
     assert!(plan.find("`barque undelete namespace/shop`").expect(&plan) < plan.find("Namespace shop gets").unwrap());
+
+    shop.kubectl("create namespace young");
+    shop.kubectl("delete namespace young");
+    shop.refused("restore namespace/young --at 2020-01-01", "`barque undelete namespace/young`");
 }
 
 #[test]

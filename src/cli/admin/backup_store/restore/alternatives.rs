@@ -15,7 +15,7 @@ use crate::insight::undelete;
 pub async fn undelete_namespace(connection: &Connection, name: &str) -> Option<String> {
     let restoration = ask_undelete(connection, format!("namespace/{name}"), None).await?;
     let data = if has_all_data(&restoration) {
-        "with the writes since the backup"
+        "with the newest data of its claims"
     } else {
         "but not the data of every claim: see its --dry-run"
     };

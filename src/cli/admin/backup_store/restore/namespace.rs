@@ -22,7 +22,14 @@ use crate::progress::Progress;
 const CLAIMS: &str = "persistentvolumeclaims";
 
 pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Result<Plan, Error> {
-    let NamespaceBackup { time, objects } = download(connection, name, args).await?;
+    let NamespaceBackup { time, objects } = match download(connection, name, args).await {
+        Ok(backup) => backup,
+        Err(Error::Backup(refusal)) if args.copy.is_none() => {
+            let advice = alternatives::undelete_namespace(connection, name).await;
+            return Err(refused_with(refusal, advice.as_slice()));
+        }
+        Err(error) => return Err(error),
+    };
     let copy = args.copy.as_deref().filter(|copy| *copy != name);
     let namespace = copy.unwrap_or(name);
     let command_to_keep = command_with("--keep-references");
@@ -48,6 +55,7 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
     } else if copy.is_none() {
         plan.lines.extend(alternatives::undelete_namespace(connection, name).await);
     }
+    let advice = plan.lines.clone();
     plan.lines.extend(describe(namespace, time, &restoration.steps, &existing));
     plan.lines.extend(omitted.into_iter().map(|(_, line)| line));
     plan.lines.append(&mut restoration.notes);
@@ -89,9 +97,9 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
                 plan.lines.push(format!("Claim {namespace}/{claim} has no backup, and {result}."));
             }
             None => {
-                return Err(refused(format!(
-                    "claim {name}/{claim} has no backup: pass --without-data to accept an empty volume"
-                )));
+                let refusal =
+                    format!("claim {name}/{claim} has no backup: pass --without-data to accept an empty volume");
+                return Err(refused_with(refusal, &advice));
             }
         }
     }
@@ -100,6 +108,11 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
             .push("Restored claims get local volumes, even if they had NFS or CSI volumes that still exist.".into());
     }
     Ok(Plan { objects: restoration, ..plan })
+}
+
+/// A refusal with the advice to undelete, which matters most where a backup is missing.
+fn refused_with(refusal: String, advice: &[String]) -> Error {
+    if advice.is_empty() { refused(refusal) } else { refused(format!("{refusal}. {}", advice.join(" "))) }
 }
 
 /// The lines about the objects that will be created, and about those that cannot be.
