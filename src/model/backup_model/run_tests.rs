@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::inheritance::subject_of;
-use crate::schedule::{Holder, Joining, SCHEDULE, Situation, Timetable, advance, join};
+use crate::schedule::{Holder, Joining, SCHEDULE, Situation, Timetable, advance, is_obsolete, join};
 use crate::{Backup, Outcome, Record, Settings, Subject, Summary, Task};
 
 const DAY: i64 = 1_440;
@@ -94,6 +94,18 @@ fn claim_whose_backups_all_fail_is_pruned_daily() {
         }
     }
     assert_eq!(prunes, 3);
+}
+
+#[test]
+fn deleted_claim_without_backups_is_pruned_once() {
+    let settings = settings();
+    let deleted = Situation { holder: Holder::Deleted, ..situation(&settings, "1", None, 10) };
+    let mut record = record("1");
+    advance(&mut record, &deleted);
+    assert_eq!(record.run.as_ref().map(|run| run.task), Some(Task::Prune));
+    record.finish(Ok(Outcome::Done), at(10));
+    advance(&mut record, &deleted);
+    assert!(is_obsolete(&record), "{record:?}");
 }
 
 #[test]

@@ -141,6 +141,10 @@ pub fn advance(record: &mut Record, situation: &Situation<'_>) -> Duration {
     if record.run.is_some() {
         return SILENCE_MAX.saturating_sub(situation.silence).max(REPORT_INTERVAL);
     }
+    // Another prune would keep the record from being removed.
+    if is_obsolete(record) {
+        return WAIT_MAX;
+    }
     let mut wait = WAIT_MAX;
     for task in [Task::Restore, Task::Backup, Task::Drill, Task::Prune] {
         let Some(due) = next_attempt(record, task, situation) else { continue };
