@@ -338,6 +338,8 @@ fn start(record: &mut Record, task: Task, executor: &str, situation: &Situation<
     if task == Task::Backup {
         record.outdated = false;
         record.first_attempt.get_or_insert(situation.now);
+        // No cancellation postpones it any longer.
+        record.due = backup_due(record, situation);
     }
     if task == Task::Prune {
         // They leave the catalog first, so that no restore can begin with one.
