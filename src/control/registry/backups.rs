@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
+use ::admission::quota;
 use backup_model::inheritance;
 use backup_model::restore::{Former, Restore};
 use backup_model::{
     Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary, Withdrawal,
 };
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use objects::Key;
+use objects::quantity::Quantity;
 use placement::claims;
+use serde_json::json;
 use state::{State, Stored, Term};
+
+use crate::{kind_of, value_of};
 
 /// The settings; `None` if no store was ever configured.
 pub fn settings(state: &State) -> Option<Settings> {
@@ -99,6 +104,46 @@ pub fn new_restore(
     };
     let former = previous.map_or_else(present, |previous| previous.former);
     Restore { id: base::random::suffix(8), source: source.clone(), backup, former, ..Restore::default() }
+}
+
+/// Checks that quotas let a restore enlarge a claim to `size` bytes. The controller's write is not charged to them.
+///
+/// # Errors
+/// With the quota and the remedy.
+pub fn check_quotas_for_size(state: &State, claim: &Stored, size: i64) -> Result<(), String> {
+    let kind = kind_of(claim).map_err(|error| error.to_string())?;
+    let old = value_of(claim).map_err(|error| error.to_string())?;
+    let mut new = old.clone();
+    new["spec"]["resources"]["requests"]["storage"] = json!(Quantity::from_bytes(size).to_string());
+    match quota::refusal_of_growth(state, &kind, &old, &new, base::clock::now()) {
+        Some(reason) => Err(format!("claim {} cannot grow, because {reason}: raise the quota", claim.key.name)),
+        None => Ok(()),
+    }
+}
+
+/// Checks that quotas will admit the successors of the running pods of a claim, which a restore deletes.
+///
+/// # Errors
+/// With the pod, the quota and the remedy.
+pub fn check_quotas_for_pods(state: &State, claim: &Stored) -> Result<(), String> {
+    if state.list_in(&"resourcequotas".into(), &claim.key.namespace).next().is_none() {
+        return Ok(());
+    }
+    let uses_claim = |pod: Arc<Pod>| claims::of_pod(&pod).any(|used| *used.name == *claim.key.name);
+    for pod in state.list_in(&"pods".into(), &claim.key.namespace) {
+        if pod.meta().field("status.phase") != "Running" || pod.meta().deleting || !pod.typed().is_ok_and(uses_claim) {
+            continue;
+        }
+        let kind = kind_of(pod).map_err(|error| error.to_string())?;
+        let value = value_of(pod).map_err(|error| error.to_string())?;
+        if let Some(reason) = quota::refusal_of_recreation(state, &kind, &value, base::clock::now()) {
+            return Err(format!(
+                "pod {} would not be created again, because {reason}: change the quota, or scale its workload to zero first",
+                pod.key.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn summary(stored: &Arc<Stored>) -> Arc<Summary> {

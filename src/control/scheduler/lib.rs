@@ -42,6 +42,7 @@ pub use node::NodeInfo;
 pub use plan::{Binding, Plan, Planner, Unschedulable};
 pub use pod::{PodInfo, Templates};
 pub use preemption::Nomination;
+pub use run::new_volumes::{NewVolume, try_new_volumes};
 pub use run::run;
 pub use run::standby::Standby;
 pub use run::stepper::Stepper;

@@ -7,6 +7,7 @@
 
 mod engine;
 mod mirror;
+pub(crate) mod new_volumes;
 mod nominations;
 mod pod_reader;
 mod queue;

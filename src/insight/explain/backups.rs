@@ -80,8 +80,10 @@ pub(crate) fn restore_in_progress(view: &Inspector<'_>, stored: &Stored) -> Opti
         );
     }
     let awaits_scheduler = restore.is_unbound && restore.waits_for.is_some() && !restore.awaits_pod;
-    let finding =
-        Cause::Starting.notice(format!("{name} is being restored from {}.", text::backup(&restore.backup, view.now)));
+    let finding = Cause::Starting.notice(match &restore.former {
+        Some(former) if restore.is_cancelled => format!("{name} is getting its former volume {} back.", former.volume),
+        _ => format!("{name} is being restored from {}.", text::backup(&restore.backup, view.now)),
+    });
     (!awaits_scheduler)
         .then(|| finding.because_of(restore.waits_for.iter().map(|what| format!("It waits for {what}."))))
 }

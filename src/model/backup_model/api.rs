@@ -74,6 +74,12 @@ pub enum Request {
     Password(Subject),
     /// Begins the restore of a claim, and returns its [`Subject`].
     Restore(Box<RestoreRequest>),
+    /// Returns for each restore why it would be refused, or null. Changes nothing.
+    CheckRestores(Vec<PlannedRestore>),
+    /// Records that a subject's repository of this generation is damaged, so that new backups go to another one.
+    ReportDamage(Subject, u32),
+    /// Gives a claim a volume back that a completed restore has replaced, and returns its [`Subject`].
+    ReturnToVolume(VolumeReturn),
     /// Gives a claim its former volume back, and returns its [`Subject`].
     CancelRestore(ClaimName),
     /// Returns the [`NamespaceBackup`] as of a time; null while it is being downloaded.
@@ -120,6 +126,31 @@ pub struct RestoreRequest {
     /// Whether this restore was in progress when the command made its plan. If it has ended since, none begins.
     #[serde(default)]
     pub resumes: bool,
+    /// Whether files that are damaged in the store are left out.
+    #[serde(default, rename = "skipsDamaged")]
+    pub skips_damaged: bool,
+}
+
+/// A restore in [`Request::CheckRestores`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedRestore {
+    /// The request that will begin it.
+    pub request: RestoreRequest,
+    /// The manifest of the claim, in case that has yet to be created.
+    pub manifest: Value,
+}
+
+/// The arguments of [`Request::ReturnToVolume`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeReturn {
+    /// The claim.
+    pub claim: ClaimName,
+    /// The name of the PersistentVolume.
+    pub volume: String,
+    /// The reclaim policy that the volume gets once it is bound; by default it keeps its present one.
+    pub reclaim_policy: Option<String>,
 }
 
 /// The objects of a namespace in a backup of the state, with the values of its Secrets.
@@ -145,6 +176,12 @@ pub struct Assignment {
     pub claim: Subject,
     /// The name of the claim's PersistentVolume.
     pub volume: String,
+    /// The bytes that the claim requests. Masters of release 0.4.0 omit them.
+    #[serde(default)]
+    pub requested_bytes: Option<i64>,
+    /// Whether a restore leaves damaged files out.
+    #[serde(default)]
+    pub skips_damaged: bool,
     /// The repository.
     pub repository: RepositoryRef,
     /// The backup to restore, or the parent of a new one.

@@ -33,6 +33,12 @@ pub struct Backup {
     pub consistency: Consistency,
     /// The disk space of its files.
     pub bytes: u64,
+    /// The number of its files of all types; 0 for a block volume, and in backups of release 0.4.0.
+    #[serde(default)]
+    pub inodes: u64,
+    /// The number of directories among them.
+    #[serde(default)]
+    pub directories: u64,
     /// The bytes that it added to the store.
     pub uploaded: u64,
     /// Whether one of its hooks had a pipe in which a failure could go unnoticed.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use placement::claims;
 
-use crate::{Record, Subject, Summary, restore};
+use crate::{Record, Subject, Summary, template};
 
 /// The most heirs that a record lists. Earlier ones are needed only with old backups of the state.
 const HEIRS_MAX: usize = 32;
@@ -44,7 +44,7 @@ impl Record {
 
     /// Keeps what is needed of the claim after its deletion. `may_inherit` says whether all masters know of heirs.
     pub fn note_claim(&mut self, claim: &PersistentVolumeClaim, may_inherit: bool) {
-        self.template = restore::template(claim);
+        self.template = template::of(claim);
         if !may_inherit {
             return;
         }

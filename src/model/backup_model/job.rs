@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{Backup, Destination, JobError, Progress, RepositoryRef, Secret};
+use crate::{Backup, Damage, Destination, JobError, Progress, RepositoryRef, Secret};
 
 /// The hidden command of the child.
 pub const COMMAND: &str = "backup-job";
@@ -84,14 +84,29 @@ pub enum Operation {
         /// Where it is written, if at all.
         target: Option<Data>,
     },
+    /// As `Restore`, but damaged files are no failure: they are left out, and named in the output.
+    Salvage {
+        /// The snapshot's id.
+        snapshot: String,
+        /// Where the intact files are written, if at all.
+        target: Option<Data>,
+    },
+    /// Reads the directories of a snapshot, counts its files, and names those whose data the store does not have. It does
+    /// not download that data, and so finds no corruption in it.
+    Check {
+        /// The snapshot's id.
+        snapshot: String,
+    },
     /// Lists the snapshots.
     List,
-    /// Deletes the expired snapshots, old ones that are in neither set, and the data that only they need.
+    /// Deletes the expired snapshots, old ones that are in neither set, dumps of failed runs, and the data that only they need.
     Prune {
         /// The snapshots of the catalog.
         kept: BTreeSet<String>,
         /// Those that have left it.
         expired: BTreeSet<String>,
+        /// When the prune's run began. All earlier runs have ended.
+        started: Timestamp,
     },
 }
 
@@ -102,6 +117,14 @@ pub struct Output {
     pub snapshot: String,
     /// The disk space of its files.
     pub bytes: u64,
+    /// As [`Backup::inodes`].
+    pub inodes: u64,
+    /// As [`Backup::directories`].
+    pub directories: u64,
+    /// The files that cannot be restored.
+    pub damage: Option<Damage>,
+    /// Whether the index files were damaged or incomplete, so that the job read the packs' own listings.
+    pub has_rebuilt_index: bool,
     /// The bytes sent to the store.
     pub uploaded: u64,
     /// The listed snapshots, with their times.
@@ -109,8 +132,8 @@ pub struct Output {
 }
 
 impl From<Output> for Backup {
-    fn from(Output { snapshot, bytes, uploaded, .. }: Output) -> Self {
-        Self { snapshot, bytes, uploaded, ..Self::default() }
+    fn from(Output { snapshot, bytes, inodes, directories, uploaded, .. }: Output) -> Self {
+        Self { snapshot, bytes, inodes, directories, uploaded, ..Self::default() }
     }
 }
 

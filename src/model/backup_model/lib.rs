@@ -6,6 +6,7 @@
 pub mod api;
 mod backup;
 pub mod credentials;
+mod damage;
 pub mod hooks;
 pub mod inheritance;
 pub mod job;
@@ -20,10 +21,13 @@ pub mod schedule;
 mod secret;
 mod settings;
 pub mod sharing;
+pub mod space;
 mod subject;
+pub mod template;
 pub mod text;
 
 pub use backup::{Backup, Consistency, Drill};
+pub use damage::Damage;
 pub use overview::{Overview, Problems, StoreFacts, Summary};
 pub use ownership::{Owner, Ownership, Withdrawal};
 pub use record::{EXECUTOR_LABEL, Record, SOURCE_LABEL};

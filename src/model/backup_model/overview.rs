@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::restore::Restore;
 use crate::{
-    Backup, Consistency, Drill, Failure, Policy, Record, Run, Settings, Subject, Task, Withdrawal, pipes, text,
+    Backup, Consistency, Damage, Drill, Failure, Policy, Record, Run, Settings, Subject, Task, Withdrawal, pipes, text,
 };
 
 /// For how long a backup may be due: it waits for the other claims of its node.
@@ -69,6 +69,9 @@ pub struct Summary {
     pub restore: Option<Restore>,
     /// The snapshot that was last restored into the claim.
     pub restored: Option<String>,
+    /// The damaged files that were left out then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Damage>,
     /// The tasks whose last run failed.
     pub failures: BTreeMap<Task, Failure>,
     /// Whether some backups are in a repository that was found damaged.
@@ -94,6 +97,7 @@ impl From<Record> for Summary {
             run: record.run,
             restore: record.restore,
             restored: record.restored,
+            skipped: record.skipped,
             failures: record.failures,
             deleted: record.deleted,
         }

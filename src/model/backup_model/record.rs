@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::restore::Restore;
-use crate::{Backup, Drill, Failure, JobError, LEADER, Outcome, Run, Subject, Task};
+use crate::{Backup, Damage, Drill, Failure, JobError, LEADER, Outcome, Run, Subject, Task};
 
 /// The label with the executor of a record's run.
 pub const EXECUTOR_LABEL: &str = "backup.barque/executor";
@@ -33,7 +33,7 @@ pub struct Record {
     pub volume: Option<String>,
     /// The id of the store that has them.
     pub store: String,
-    /// Labels and spec for a claim that replaces a deleted one.
+    /// The manifest for a claim that replaces a deleted one: see [`template`](crate::template).
     pub template: Value,
     /// The repository for new backups. After damage, they go to a new one, and share no data with earlier ones.
     pub generation: u32,
@@ -71,6 +71,9 @@ pub struct Record {
     pub restore: Option<Restore>,
     /// The snapshot that was last restored into this claim.
     pub restored: Option<String>,
+    /// The damaged files that the last restore into this claim has left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Damage>,
     /// The number of restores from these backups. Raising it makes a concurrent decision to expire them fail.
     pub restores: u64,
 }
@@ -163,6 +166,12 @@ impl Record {
                 self.prunes_since_deletion = self.prunes_since_deletion.saturating_add(self.deleted.is_some().into());
             }
             (Task::Restore, Ok(Outcome::Done)) => self.restore.iter_mut().for_each(|it| it.is_filled = true),
+            (Task::Restore, Ok(Outcome::Salvaged(damage)))
+                if self.restore.as_ref().is_some_and(|it| it.skips_damaged) =>
+            {
+                self.restore.iter_mut().for_each(|it| it.is_filled = true);
+                self.skipped = damage.bounded();
+            }
             (_, Ok(_)) => return self.fail(task, "its node reported an invalid result", now),
             (_, Err(error)) => {
                 if error.is_damage && task != Task::Restore && self.repository_for(task).1 == self.generation {

@@ -4,11 +4,12 @@
 //! gives it a new local volume, which its node fills. The former volume is kept until then, so a restore can be cancelled.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use placement::claims::{self, RESTORE, RESTORE_PENDING};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub use crate::space::larger_size;
 use crate::{Backup, Subject, text};
 
 /// The label of a CronJob that a restore has suspended.
@@ -26,6 +27,9 @@ pub struct Restore {
     pub backup: Backup,
     /// The claim's new size in bytes, if it is to grow.
     pub size: Option<i64>,
+    /// Whether files that are damaged in the store are left out. Otherwise they fail the restore.
+    #[serde(default)]
+    pub skips_damaged: bool,
     /// The volume that the claim had before.
     pub former: Option<Former>,
     /// After a restore of the cluster: the number of nodes to wait for, and until when, so that volumes are spread.
@@ -99,26 +103,6 @@ impl Restore {
     }
 }
 
-/// What a record keeps of a claim, to create another one like it.
-pub fn template(claim: &PersistentVolumeClaim) -> Value {
-    let spec = claim.spec.clone().unwrap_or_default();
-    let mut metadata = json!({"labels": claim.metadata.labels});
-    if let Some(count) = placement::claims::replicas::requested(claim) {
-        metadata["annotations"][placement::claims::REPLICAS] = json!(count);
-    }
-    json!({
-        "apiVersion": "v1",
-        "kind": "PersistentVolumeClaim",
-        "metadata": metadata,
-        "spec": {
-            "accessModes": spec.access_modes,
-            "resources": spec.resources,
-            "storageClassName": spec.storage_class_name,
-            "volumeMode": spec.volume_mode,
-        },
-    })
-}
-
 /// Marks a claim so that no pod starts with it until it is restored.
 pub fn hold(claim: &mut Value) {
     claim["metadata"]["annotations"][RESTORE] = json!(RESTORE_PENDING);
@@ -148,14 +132,7 @@ pub fn protect_inline_volumes(object: &mut Value) -> bool {
     has_any
 }
 
-/// A size that holds a backup, in whole MiB, if the `requested` bytes do not.
-pub fn larger_size(backup: &Backup, requested: i64) -> Option<i64> {
-    let bytes = i64::try_from(backup.bytes).unwrap_or(i64::MAX);
-    // Smaller claims get a volume of 16 MiB.
-    (bytes > requested.max(16 << 20)).then(|| bytes.saturating_add(bytes / 4 + (32 << 20)) >> 20 << 20)
-}
-
-/// Checks that a claim, grown to `size`, can take a backup of the claim whose [`template`] is `source`.
+/// Checks that a claim, grown to `size`, can take a backup of the claim whose [`template`](crate::template) is `source`.
 ///
 /// # Errors
 /// With the flag that helps.
@@ -166,15 +143,51 @@ pub fn check_target(
     size: Option<i64>,
 ) -> Result<(), String> {
     let (name, requested) = (claim.metadata.name.as_deref().unwrap_or_default(), claims::requested_bytes(claim));
-    let is_block = |template: &Value| template["spec"]["volumeMode"] == "Block";
-    if is_block(&template(claim)) != is_block(source) {
+    let is_block = claim.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"));
+    if is_block != (source["spec"]["volumeMode"] == "Block") {
         return Err(format!("claim {name} has another volumeMode than the backup: restore to a new claim with --as"));
     }
     if size.is_some_and(|size| size < requested) {
         return Err(format!("claim {name} is larger than --size, and cannot shrink"));
     }
-    larger_size(backup, size.unwrap_or(requested)).map_or(Ok(()), |needed| {
-        let (has, needed) = (text::size(backup.bytes), needed >> 20);
-        Err(format!("claim {name} is too small for the {has} of its backup: pass --size {needed}Mi"))
-    })
+    let size = size.unwrap_or(requested);
+    let Some(needed) = larger_size(backup, size) else { return Ok(()) };
+    let mut content = text::size(backup.bytes);
+    if backup.bytes <= size.unsigned_abs() {
+        content += &format!(" in {} files and directories", backup.inodes);
+    }
+    Err(format!("claim {name} is too small for the {content} of its backup: pass --size {}Mi", needed >> 20))
+}
+
+/// Checks that a claim can exchange its `present` volume for a `former` one, and lose the data of neither.
+///
+/// # Errors
+/// With the remedy.
+pub fn check_return(
+    claim: &PersistentVolumeClaim,
+    present: Option<&PersistentVolume>,
+    former: &PersistentVolume,
+) -> Result<(), String> {
+    let claim_name = claim.metadata.name.as_deref().unwrap_or_default();
+    let name = former.metadata.name.as_deref().unwrap_or_default();
+    let spec = former.spec.clone().unwrap_or_default();
+    let owner = spec.claim_ref.unwrap_or_default();
+    if owner.namespace != claim.metadata.namespace || owner.name != claim.metadata.name {
+        return Err(format!("volume {name} is not a former volume of claim {claim_name}: check both names and -n"));
+    }
+    let is_block = |mode: Option<&str>| mode == Some("Block");
+    if is_block(spec.volume_mode.as_deref()) != is_block(claim.spec.as_ref().and_then(|it| it.volume_mode.as_deref())) {
+        return Err(format!("volume {name} has another volumeMode than claim {claim_name}"));
+    }
+    // A node keeps a deleted volume for a day. A driver does not.
+    if let Some(present) = present
+        && !claims::is_local(present)
+        && present.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) != Some("Retain")
+    {
+        let present = present.metadata.name.as_deref().unwrap_or_default();
+        return Err(format!(
+            "the present volume {present} would be deleted for good: set its reclaim policy to Retain"
+        ));
+    }
+    Ok(())
 }

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Backup;
+use crate::damage::Damage;
 
 /// The executor of runs on the leader. No node can have this name.
 pub const LEADER: &str = "@leader";
@@ -92,6 +93,8 @@ pub enum Outcome {
         /// Whether the files were written to disk.
         written: bool,
     },
+    /// A restore that may skip damaged files is complete, without these.
+    Salvaged(Damage),
     /// A restore or a prune is complete.
     Done,
 }
@@ -111,6 +114,17 @@ impl JobError {
     pub fn damage(detail: impl fmt::Display) -> Self {
         let message = format!(
             "the repository is damaged ({detail}): check the store's disks, and that no lifecycle rule deletes its files"
+        );
+        Self { message, is_damage: true }
+    }
+}
+
+impl From<&Damage> for JobError {
+    /// The failure of a drill, or of a restore that may not skip files.
+    fn from(damage: &Damage) -> Self {
+        let message = format!(
+            "the repository is damaged ({}), so this backup lacks {damage}. `barque restore --skip-damaged` restores the rest",
+            damage.cause
         );
         Self { message, is_damage: true }
     }

@@ -1,8 +1,8 @@
 //! The library's backend on a store: retries, parallel uploads, and reads in large pieces.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -31,6 +31,11 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
+    /// Whether the pack has bytes up to this offset.
+    pub fn reaches(&self, end: u32) -> bool {
+        self.offset as usize + self.bytes.len() >= end as usize
+    }
+
     fn slice(&self, pack: &Id, offset: u32, length: u32) -> Option<Bytes> {
         let start = offset.checked_sub(self.offset).filter(|_| self.pack == *pack)? as usize;
         let end = start + length as usize;
@@ -47,12 +52,30 @@ pub(crate) struct Backend {
     uploaded: AtomicU64,
     pieces: Mutex<Vec<Weak<Piece>>>,
     tree_packs: Mutex<VecDeque<Arc<Piece>>>,
+    /// Whether a missing or truncated file fails only its read, and not the whole job.
+    survives_damage: AtomicBool,
 }
 
 impl Backend {
     pub fn new(files: Arc<dyn Files>, root: String, runtime: Handle, monitor: Arc<Monitor>) -> Self {
         let (uploads, uploaded, pieces, tree_packs) = Default::default();
-        Self { files, root, runtime, monitor, uploads, uploaded, pieces, tree_packs }
+        Self { files, root, runtime, monitor, uploads, uploaded, pieces, tree_packs, survives_damage: false.into() }
+    }
+
+    /// From now on the job continues after a read of a missing or truncated file. Only for jobs that check each of their
+    /// reads: the library ignores some errors.
+    pub fn survive_damage(&self) {
+        self.survives_damage.store(true, Relaxed);
+    }
+
+    /// Whether a pack has at least `length` bytes. `listed` has the sizes from a listing, which may be incomplete, so a pack
+    /// that it lacks is read. The result is added to it.
+    pub fn has_pack(&self, listed: &mut HashMap<Id, u32>, pack: &Id, length: u32) -> RusticResult<bool> {
+        if !listed.contains_key(pack) {
+            let content = self.read_if_present(&self.path(FileType::Pack, pack), None)?;
+            listed.insert(*pack, content.map_or(0, |content| content.len() as u32));
+        }
+        Ok(listed.get(pack).is_some_and(|size| *size >= length))
     }
 
     pub fn uploaded(&self) -> u64 {
@@ -63,7 +86,7 @@ impl Backend {
     pub fn fetch(&self, pack: &Id, range: Option<Range<u32>>) -> RusticResult<Arc<Piece>> {
         let (path, offset) = (self.path(FileType::Pack, pack), range.as_ref().map_or(0, |range| range.start));
         let range = range.map(|range| range.start.into()..range.end.into());
-        let bytes = self.request(|| self.files.read(&path, range.clone()))?;
+        let bytes = self.read(&path, range)?;
         let (piece, mut pieces) = (Arc::new(Piece { pack: *pack, offset, bytes }), lock(&self.pieces));
         pieces.retain(|piece| piece.strong_count() > 0);
         pieces.push(Arc::downgrade(&piece));
@@ -77,6 +100,28 @@ impl Backend {
             FileType::Pack => format!("{root}/data/{}/{}", &id.as_str()[..2], id.as_str()),
             _ => format!("{root}/{}/{}", kind.dirname(), id.as_str()),
         }
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> RusticResult<Bytes> {
+        self.read_if_present(path, range)?.ok_or_else(|| self.damaged(format!("{path} is missing")))
+    }
+
+    fn read_if_present(&self, path: &str, range: Option<Range<u64>>) -> RusticResult<Option<Bytes>> {
+        self.request(|| {
+            Box::pin(async {
+                match self.files.read(path, range.clone()).await {
+                    Err(Error::NotFound(_)) => Ok(None),
+                    content => content.map(Some),
+                }
+            })
+        })
+    }
+
+    fn damaged(&self, defect: String) -> Box<RusticError> {
+        if !self.survives_damage.load(Relaxed) {
+            self.monitor.fail(JobError::damage(&defect));
+        }
+        RusticError::new(ErrorKind::Backend, defect)
     }
 
     fn request<'a, T>(&self, attempt: impl Fn() -> Pending<'a, T>) -> RusticResult<T> {
@@ -120,7 +165,7 @@ fn failed() -> Box<RusticError> {
     RusticError::new(ErrorKind::Backend, "the job has failed")
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -131,15 +176,8 @@ impl ReadBackend for Backend {
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
         if kind == FileType::Config {
-            let path = self.path(kind, &Id::default());
-            return self.request(|| {
-                Box::pin(async {
-                    match self.files.read(&path, None).await {
-                        Err(Error::NotFound(_)) => Ok(Vec::new()),
-                        config => Ok(vec![(Id::default(), config?.len() as u32)]),
-                    }
-                })
-            });
+            let config = self.read_if_present(&self.path(kind, &Id::default()), None)?;
+            return Ok(config.map(|config| (Id::default(), config.len() as u32)).into_iter().collect());
         }
         let prefix = format!("{}/{}/", self.root, kind.dirname());
         let files = self.request(|| self.files.list(&prefix))?.into_iter();
@@ -149,8 +187,7 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        let path = self.path(kind, id);
-        self.request(|| self.files.read(&path, None))
+        self.read(&self.path(kind, id), None)
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, is_tree: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
@@ -165,10 +202,7 @@ impl ReadBackend for Backend {
             cached.push_front(Arc::clone(&piece));
             cached.truncate(TREE_PACKS_MAX);
         }
-        piece.slice(id, offset, length).ok_or_else(|| {
-            self.monitor.fail(JobError::damage(format!("{} is truncated", self.path(kind, id))));
-            failed()
-        })
+        piece.slice(id, offset, length).ok_or_else(|| self.damaged(format!("{} is truncated", self.path(kind, id))))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {

@@ -53,14 +53,20 @@ pub(crate) fn run(
     let snapshot =
         repository.to_indexed_ids().and_then(|it| it.archive(&options, &source, snapshot, paths)).or_damage()?;
     check_complete(session, snapshot.tree)?;
-    let (bytes, uploaded) = (source.sizes.space, session.backend.uploaded());
-    Ok(Output { snapshot: snapshot.id.to_hex().as_str().to_owned(), bytes, uploaded, ..Output::default() })
+    Ok(Output {
+        snapshot: snapshot.id.to_hex().as_str().to_owned(),
+        bytes: source.sizes.space,
+        inodes: source.sizes.inodes,
+        directories: source.sizes.directories,
+        uploaded: session.backend.uploaded(),
+        ..Output::default()
+    })
 }
 
 /// An incremental backup trusts the index, and would not notice a pack that was deleted or truncated.
 fn check_complete(session: &Session, root: TreeId) -> Result<(), JobError> {
     let repository = session.open()?.to_indexed().or_damage()?;
-    let sizes: HashMap<_, _> = session.backend.list_with_size(FileType::Pack).or_damage()?.into_iter().collect();
+    let mut sizes: HashMap<_, _> = session.backend.list_with_size(FileType::Pack).or_damage()?.into_iter().collect();
     let mut trees = vec![root];
     while let Some(tree) = trees.pop() {
         for node in repository.get_tree(&tree).or_damage()?.nodes {
@@ -68,7 +74,7 @@ fn check_complete(session: &Session, root: TreeId) -> Result<(), JobError> {
             for blob in node.content.iter().flatten() {
                 let entry = repository.get_index_entry(blob).or_damage()?;
                 let end = entry.location.offset.saturating_add(entry.location.length);
-                if sizes.get(&*entry.pack).is_none_or(|size| *size < end) {
+                if !session.backend.has_pack(&mut sizes, &entry.pack, end).or_damage()? {
                     let path = session.backend.path(FileType::Pack, &entry.pack);
                     return Err(JobError::damage(format!("{path} is missing or truncated")));
                 }

@@ -57,7 +57,7 @@ fn supervise() -> Result<Output, JobError> {
             return result;
         }
         monitor.check()?;
-        if monitor.steps() != last.0 {
+        if !monitor.is_idle_since(last.0) {
             last = (monitor.steps(), Instant::now());
         } else if last.1.elapsed() > STALL_MAX {
             return Err("no progress for 30 minutes: check the store, and the volume's disk or server"

@@ -9,11 +9,14 @@
 mod backend;
 mod backup;
 mod child;
+mod damage;
 mod metadata;
 mod monitor;
+mod overlay;
 mod prune;
 mod restore;
 mod session;
+mod snapshot;
 mod source;
 mod target;
 mod walk;
@@ -45,10 +48,17 @@ pub fn execute(
     let result = match operation {
         Operation::Backup { source, parent, time } => backup::run(&session, source, dump, parent, time),
         Operation::Restore { snapshot, target } => {
-            restore::run(&session, &snapshot, target).map(|()| Output::default())
+            restore::run(&session, &snapshot, target).and_then(|output| match &output.damage {
+                Some(damage) => Err(JobError::damage(format!("{}, which affects {damage}", damage.cause))),
+                None => Ok(output),
+            })
         }
+        Operation::Salvage { snapshot, target } => restore::run(&session, &snapshot, target),
+        Operation::Check { snapshot } => snapshot::check(&session, &snapshot),
         Operation::List => session.list().map(|listed| Output { listed, ..Output::default() }),
-        Operation::Prune { kept, expired } => prune::run(&session, &kept, &expired).map(|()| Output::default()),
+        Operation::Prune { kept, expired, started } => {
+            prune::run(&session, &kept, &expired, started).map(|()| Output::default())
+        }
     };
     monitor.check().and(result)
 }

@@ -1,7 +1,7 @@
 //! The progress and the first error of a job, shared by its threads.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use backup_model::{JobError, Progress};
 
@@ -11,6 +11,7 @@ pub struct Monitor {
     bytes: AtomicU64,
     total: AtomicU64,
     steps: AtomicU64,
+    awaits_dump: AtomicBool,
     error: OnceLock<JobError>,
 }
 
@@ -28,6 +29,19 @@ impl Monitor {
     pub(crate) fn advance(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Relaxed);
         self.steps.fetch_add(1, Relaxed);
+    }
+
+    /// Waits for the output of a dump command, which may be silent for as long as its own timeout allows.
+    pub(crate) fn await_dump<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.awaits_dump.store(true, Relaxed);
+        let result = read();
+        self.awaits_dump.store(false, Relaxed);
+        result
+    }
+
+    /// Whether the job has done nothing since it had taken this many [steps](Self::steps), although it could have.
+    pub(crate) fn is_idle_since(&self, steps: u64) -> bool {
+        self.steps() == steps && !self.awaits_dump.load(Relaxed)
     }
 
     pub(crate) fn set_total(&self, bytes: u64) {

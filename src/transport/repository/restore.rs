@@ -2,6 +2,9 @@
 //!
 //! One thread walks the trees and creates the files. It hands batches of chunks to a few workers, which download each
 //! batch in as few requests as its packs allow. Memory is thus bounded by the batches, whatever the snapshot's size.
+//!
+//! A chunk that cannot be read does not end the restore. Its file is removed at the end, so that no program takes a part of
+//! a file for the whole.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -9,16 +12,17 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use backup_model::JobError;
-use backup_model::job::Data;
-use bytes::Bytes;
-use ring::digest::{SHA256, digest};
-use rustic_core::repofile::{BlobType, Node, SnapshotFile, Tree};
-use rustic_core::{FileType, Id, TreeId};
+use backup_model::job::{Data, Output};
+use rustic_core::repofile::{BlobType, Node};
+use rustic_core::{FileType, Id};
 
-use crate::session::{Indexed, OrDamage, Session};
+use crate::backend::lock;
+use crate::damage::Losses;
+use crate::session::{Session, message_of};
+use crate::snapshot::{Snapshot, Unreadable};
 use crate::target::{Target, write_failed};
 use crate::walk::DEPTH_MAX;
 
@@ -35,18 +39,20 @@ struct Chunk {
     pack: Id,
     range: Range<u32>,
     length: u64,
+    /// The path of its file in the volume.
+    path: Arc<Path>,
     target: Option<Arc<Target>>,
     offset: u64,
 }
 
-pub(crate) fn run(session: &Session, snapshot: &str, data: Option<Data>) -> Result<(), JobError> {
-    let repository = session.open()?.to_indexed().or_damage()?;
-    let snapshot: SnapshotFile = repository.get_file(&snapshot.parse().or_damage()?).or_damage()?;
-    session.monitor.set_total(snapshot.summary.map_or(0, |summary| summary.total_bytes_processed));
-    let top = tree(&repository, snapshot.tree)?.nodes.pop().ok_or_else(|| JobError::damage("a snapshot is empty"))?;
+/// Restores all that is intact, and names the rest in the output.
+pub(crate) fn run(session: &Session, snapshot: &str, data: Option<Data>) -> Result<Output, JobError> {
+    let snapshot = Snapshot::open(session, snapshot)?;
+    session.monitor.set_total(snapshot.length);
+    let top = &snapshot.top;
     let (path, file) = match &data {
-        None => return restore(session, &repository, &top, None),
-        Some(Data::Dump) => return print(&repository, &top),
+        None => return Ok(snapshot.output(&restore(session, &snapshot, None)?)),
+        Some(Data::Dump) => return print(&snapshot).map(|()| Output::default()),
         Some(Data::Directory(path)) if top.is_dir() => (path, File::open(path)),
         Some(Data::Image(path)) if top.is_file() => (path, File::options().write(true).open(path)),
         Some(_) => {
@@ -55,84 +61,141 @@ pub(crate) fn run(session: &Session, snapshot: &str, data: Option<Data>) -> Resu
     };
     let failed = |error| write_failed(path, &error);
     let file = file.map_err(failed)?;
-    let (metadata, monitor) = (top.is_dir().then(|| top.meta.clone()), Arc::clone(&session.monitor));
-    let root = Target { file: file.try_clone().map_err(failed)?, path: PathBuf::new(), metadata, monitor };
-    restore(session, &repository, &top, Some(Arc::new(root)))?;
-    Ok(if top.is_dir() { rustix::fs::syncfs(&file).map_err(io::Error::from) } else { file.sync_all() }
-        .map_err(failed)?)
+    let root = Target {
+        file: file.try_clone().map_err(failed)?,
+        path: PathBuf::new(),
+        metadata: top.is_dir().then(|| top.meta.clone()),
+        monitor: Arc::clone(&session.monitor),
+    };
+    let losses = restore(session, &snapshot, Some(Arc::new(root)))?;
+    if top.is_dir() {
+        losses.remove_files(&file)?;
+        rustix::fs::syncfs(&file).map_err(|errno| failed(errno.into()))?;
+    } else {
+        file.sync_all().map_err(failed)?;
+    }
+    Ok(snapshot.output(&losses))
 }
 
-fn restore(session: &Session, repository: &Indexed, top: &Node, root: Option<Arc<Target>>) -> Result<(), JobError> {
+fn restore(session: &Session, snapshot: &Snapshot, root: Option<Arc<Target>>) -> Result<Losses, JobError> {
     let (sender, receiver) = sync_channel(0);
     let receiver = Mutex::new(receiver);
-    let next = || receiver.lock().unwrap_or_else(PoisonError::into_inner).recv();
-    std::thread::scope(|scope| {
+    let next = || lock(&receiver).recv();
+    let losses = Mutex::new(Losses::default());
+    let other_links = std::thread::scope(|scope| {
         for _ in 0..WORKERS {
             scope.spawn(|| {
                 let mut hole = None;
                 while let Ok(batch) = next() {
-                    write_batch(session, repository, batch, &mut hole).unwrap_or_else(|it| session.monitor.fail(it));
+                    if let Err(error) = write_batch(session, snapshot, &losses, batch, &mut hole) {
+                        session.monitor.fail(error);
+                    }
                 }
             });
         }
-        let (batch, links) = (Vec::new(), HashMap::new());
-        let mut planner = Planner { session, repository, root: root.clone(), sender, batch, batch_bytes: 0, links };
-        planner.fill(top, root, 0).and_then(|()| planner.flush())
-    })
+        let mut planner = Planner {
+            session,
+            snapshot,
+            losses: &losses,
+            root: root.clone(),
+            sender,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            links: HashMap::new(),
+            other_links: Vec::new(),
+        };
+        planner.fill(&snapshot.top, Path::new(""), root, 0)?;
+        planner.flush()?;
+        Ok::<_, JobError>(planner.other_links)
+    })?;
+    // After a failure of the store, every chunk looks damaged.
+    session.monitor.check()?;
+    let mut losses = std::mem::take(&mut *lock(&losses));
+    for (first, other) in other_links {
+        losses.add_link(&first, other);
+    }
+    Ok(losses)
 }
 
 struct Planner<'a> {
     session: &'a Session,
-    repository: &'a Indexed,
+    snapshot: &'a Snapshot,
+    losses: &'a Mutex<Losses>,
     root: Option<Arc<Target>>,
     sender: SyncSender<Vec<Chunk>>,
     batch: Vec<Chunk>,
     batch_bytes: u64,
     /// The first path of each file with hard links, by device, inode and first chunk: live files reuse inodes.
-    links: HashMap<(u64, u64, Option<Id>), PathBuf>,
+    links: HashMap<(u64, u64, Option<Id>), Arc<Path>>,
+    /// The further paths of those files, each after the first one.
+    other_links: Vec<(Arc<Path>, PathBuf)>,
 }
 
 impl Planner<'_> {
     /// Restores the content of a node into its target.
-    fn fill(&mut self, node: &Node, target: Option<Arc<Target>>, depth: usize) -> Result<(), JobError> {
+    fn fill(&mut self, node: &Node, path: &Path, target: Option<Arc<Target>>, depth: usize) -> Result<(), JobError> {
         self.session.monitor.advance(0);
-        let Some(subtree) = node.subtree.filter(|_| node.is_dir()) else { return self.add_chunks(node, target) };
+        let Some(subtree) = node.subtree.filter(|_| node.is_dir()) else { return self.add_chunks(node, path, target) };
         if depth >= DEPTH_MAX {
             return Err(JobError::damage("directories are nested too deeply"));
         }
-        for entry in tree(self.repository, subtree)?.nodes {
+        let entries = match self.snapshot.tree(subtree) {
+            Ok(tree) => tree.nodes,
+            Err(Unreadable(cause)) => {
+                lock(self.losses).add_directory(path, cause);
+                return self.session.monitor.check();
+            }
+        };
+        for entry in entries {
+            let path = path.join(entry.name());
             let Some(directory) = &target else {
-                self.fill(&entry, None, depth + 1)?;
+                self.fill(&entry, &path, None, depth + 1)?;
                 continue;
             };
-            let created = self.create(directory, &entry);
-            if let Some(created) = created.map_err(|error| write_failed(&directory.path.join(entry.name()), &error))? {
-                self.fill(&entry, Some(Arc::new(created)), depth + 1)?;
+            if let Some(created) = self.create(directory, &entry, &path).map_err(|error| write_failed(&path, &error))? {
+                self.fill(&entry, &path, Some(Arc::new(created)), depth + 1)?;
             }
         }
         Ok(())
     }
 
-    fn create(&mut self, directory: &Target, node: &Node) -> io::Result<Option<Target>> {
-        if let Some(root) = self.root.as_ref().filter(|_| node.is_file() && node.meta.links > 1) {
+    fn create(&mut self, directory: &Target, node: &Node, path: &Path) -> io::Result<Option<Target>> {
+        if let Some(root) = &self.root
+            && node.is_file()
+            && node.meta.links > 1
+        {
             let key = (node.meta.device_id, node.meta.inode, node.content.iter().flatten().next().map(|id| **id));
             if let Some(first) = self.links.get(&key) {
                 self.session.monitor.advance(node.meta.size);
+                self.other_links.push((Arc::clone(first), path.to_owned()));
                 return directory.link(node, root, first).map(|()| None);
             }
-            self.links.insert(key, directory.path.join(node.name()));
+            self.links.insert(key, path.into());
         }
         directory.create(node)
     }
 
-    fn add_chunks(&mut self, node: &Node, target: Option<Arc<Target>>) -> Result<(), JobError> {
+    fn add_chunks(&mut self, node: &Node, path: &Path, target: Option<Arc<Target>>) -> Result<(), JobError> {
+        let path: Arc<Path> = path.into();
         let mut offset = 0;
         for id in node.content.iter().flatten() {
-            let entry = self.repository.get_index_entry(id).or_damage()?;
-            let (location, length) = (entry.location, entry.data_length().into());
-            let range = location.offset..location.offset.saturating_add(location.length);
-            self.batch.push(Chunk { id: **id, pack: *entry.pack, range, length, target: target.clone(), offset });
-            (offset, self.batch_bytes) = (offset + length, self.batch_bytes + u64::from(location.length));
+            let Ok(entry) = self.snapshot.repository.get_index_entry(id) else {
+                // The chunk's length is unknown, and so are the offsets of all that follow.
+                lock(self.losses).add_bytes(&path, offset..node.meta.size, Unreadable::not_indexed(id).0);
+                return Ok(());
+            };
+            let length = entry.data_length().into();
+            self.batch.push(Chunk {
+                id: **id,
+                pack: *entry.pack,
+                range: entry.location.offset..entry.location.offset.saturating_add(entry.location.length),
+                length,
+                path: Arc::clone(&path),
+                target: target.clone(),
+                offset,
+            });
+            offset += length;
+            self.batch_bytes += u64::from(entry.location.length);
             if self.batch.len() >= BATCH_CHUNKS || self.batch_bytes >= BATCH_BYTES {
                 self.flush()?;
             }
@@ -152,7 +215,8 @@ impl Planner<'_> {
 /// `hole` is the last chunk that had only zeros. A sparse file repeats it.
 fn write_batch(
     session: &Session,
-    repository: &Indexed,
+    snapshot: &Snapshot,
+    losses: &Mutex<Losses>,
     mut batch: Vec<Chunk>,
     hole: &mut Option<Id>,
 ) -> Result<(), JobError> {
@@ -160,42 +224,45 @@ fn write_batch(
     for near in
         batch.chunk_by(|one, next| one.pack == next.pack && next.range.start.saturating_sub(one.range.end) <= GAP_MAX)
     {
-        let (first, last) = (&near[0], &near[near.len() - 1]);
-        let _piece = session.backend.fetch(&first.pack, Some(first.range.start..last.range.end)).or_damage()?;
-        let corrupted =
-            || JobError::damage(format!("{} is corrupted", session.backend.path(FileType::Pack, &first.pack)));
+        let first = &near[0];
+        let piece = session.backend.fetch(&first.pack, Some(first.range.start..near[near.len() - 1].range.end));
+        session.monitor.check()?;
         for chunk in near {
-            if *hole != Some(chunk.id) {
-                let bytes = blob(repository, BlobType::Data, chunk.id).ok();
-                let bytes = bytes.filter(|bytes| bytes.len() as u64 == chunk.length).ok_or_else(corrupted)?;
-                if let Some(target) = &chunk.target
-                    && target.write(chunk.offset, &bytes).map_err(|error| write_failed(&target.path, &error))?
-                {
-                    *hole = Some(chunk.id);
-                }
-            }
             session.monitor.advance(chunk.length);
+            if *hole == Some(chunk.id) {
+                continue;
+            }
+            let bytes = match &piece {
+                Ok(piece) if !piece.reaches(chunk.range.end) => {
+                    Err(format!("{} is truncated", session.backend.path(FileType::Pack, &chunk.pack)))
+                }
+                Ok(_) => match snapshot.blob(BlobType::Data, chunk.id) {
+                    Ok(bytes) if bytes.len() as u64 == chunk.length => Ok(bytes),
+                    _ => Err(format!("{} is corrupted", session.backend.path(FileType::Pack, &chunk.pack))),
+                },
+                Err(error) => Err(message_of(error)),
+            };
+            match (bytes, &chunk.target) {
+                (Err(cause), _) => {
+                    lock(losses).add_bytes(&chunk.path, chunk.offset..chunk.offset + chunk.length, cause)
+                }
+                (Ok(bytes), Some(target)) => {
+                    if target.write(chunk.offset, &bytes).map_err(|error| write_failed(&target.path, &error))? {
+                        *hole = Some(chunk.id);
+                    }
+                }
+                (Ok(_), None) => {}
+            }
         }
     }
     Ok(())
 }
 
-fn print(repository: &Indexed, file: &Node) -> Result<(), JobError> {
+/// Writes a dump to standard output. It ends at its first damaged chunk.
+fn print(snapshot: &Snapshot) -> Result<(), JobError> {
     let failed = |error| write_failed(Path::new("standard output"), &error);
-    for id in file.content.iter().flatten() {
-        io::stdout().write_all(&blob(repository, BlobType::Data, **id)?).map_err(failed)?;
+    for id in snapshot.top.content.iter().flatten() {
+        io::stdout().write_all(&snapshot.blob(BlobType::Data, **id)?).map_err(failed)?;
     }
     Ok(io::stdout().flush().map_err(failed)?)
-}
-
-fn tree(repository: &Indexed, id: TreeId) -> Result<Tree, JobError> {
-    serde_json::from_slice(&blob(repository, BlobType::Tree, *id)?).map_err(JobError::damage)
-}
-
-fn blob(repository: &Indexed, kind: BlobType, id: Id) -> Result<Bytes, JobError> {
-    let bytes = repository.cat_blob(kind, id.to_hex().as_str()).or_damage()?;
-    if digest(&SHA256, &bytes).as_ref().try_into().map(Id::new).ok() != Some(id) {
-        return Err(JobError::damage(format!("chunk {id} has the wrong hash")));
-    }
-    Ok(bytes)
 }

@@ -8,7 +8,7 @@ use ring::digest::{SHA512, digest};
 use rustic_core::repofile::{KeyId, MasterKey, SnapshotFile, SnapshotId};
 use rustic_core::{
     ConfigOptions, Credentials, IndexedFullStatus, KeyOptions, OpenStatus, Repository, RepositoryBackends,
-    RepositoryOptions, RusticResult,
+    RepositoryOptions, RusticError, RusticResult, WriteBackend,
 };
 
 use crate::backend::Backend;
@@ -25,11 +25,14 @@ pub(crate) trait OrDamage<T> {
 
 impl<T> OrDamage<T> for RusticResult<T> {
     fn or_damage(self) -> Result<T, JobError> {
-        self.map_err(|error| {
-            let text = error.display_log();
-            JobError::damage(text.trim_start_matches("Error: ").split(" (kind:").next().unwrap_or_default())
-        })
+        self.map_err(|error| JobError::damage(message_of(&error)))
     }
+}
+
+/// The message of one of the library's errors, on one line.
+pub(crate) fn message_of(error: &RusticError) -> String {
+    let text = error.display_log();
+    text.trim_start_matches("Error: ").split(" (kind:").next().unwrap_or_default().to_owned()
 }
 
 /// What all operations of a job share.
@@ -42,6 +45,11 @@ pub(crate) struct Session {
 impl Session {
     pub fn open(&self) -> Result<Repository<OpenStatus>, JobError> {
         self.closed()?.open(&self.credentials()).or_damage()
+    }
+
+    /// Opens the repository through a backend that wraps the session's.
+    pub fn open_through(&self, backend: Arc<dyn WriteBackend>) -> Result<Repository<OpenStatus>, JobError> {
+        closed(backend)?.open(&self.credentials()).or_damage()
     }
 
     /// Creates the configuration, unless an interrupted attempt has.
@@ -78,8 +86,7 @@ impl Session {
     }
 
     pub fn closed(&self) -> Result<Repository<()>, JobError> {
-        let backends = RepositoryBackends::new(self.backend.clone(), None);
-        Repository::new(&RepositoryOptions::default().no_cache(true), &backends).or_damage()
+        closed(self.backend.clone())
     }
 
     /// The master key is derived from the password, which is random. So only `restic` needs the key file, whose
@@ -90,4 +97,9 @@ impl Session {
         (key.encrypt, key.mac.k, key.mac.r) = (bytes[..32].to_vec(), bytes[32..48].to_vec(), bytes[48..].to_vec());
         Credentials::Masterkey(key)
     }
+}
+
+fn closed(backend: Arc<dyn WriteBackend>) -> Result<Repository<()>, JobError> {
+    let backends = RepositoryBackends::new(backend, None);
+    Repository::new(&RepositoryOptions::default().no_cache(true), &backends).or_damage()
 }

@@ -30,6 +30,10 @@ pub(crate) struct Sizes {
     pub space: u64,
     /// The length of the files that have several chunks.
     pub large: u64,
+    /// The number of files of all types in a directory tree.
+    pub inodes: u64,
+    /// The number of directories among them.
+    pub directories: u64,
 }
 
 pub(crate) struct Source {
@@ -48,7 +52,10 @@ impl Source {
     ) -> Result<Self, String> {
         let (name, size, inner): (_, _, Box<dyn Read + Send>) = match data {
             Data::Directory(root) => return Self::directory(root, time, Arc::clone(monitor)),
-            Data::Dump => ("dump", 0, Box::new(io::BufReader::new(Frames { input: dump, left: Some(0) }))),
+            Data::Dump => {
+                let frames = Frames { input: dump, left: Some(0), monitor: Arc::clone(monitor) };
+                ("dump", 0, Box::new(io::BufReader::new(frames)))
+            }
             Data::Image(path) => {
                 let failed = |error| read_failed(path, &error);
                 let mut file = File::open(path).map_err(failed)?;
@@ -62,7 +69,11 @@ impl Source {
         let node = Node::new_node(name.as_ref(), NodeType::File, metadata);
         let open = Some(Reader { inner, path: path.clone(), left: size, monitor: Arc::clone(monitor) });
         let entries: Entries = Box::new(std::iter::once(Ok(ReadSourceEntry { path: path.clone(), node, open })));
-        Ok(Self { path, sizes: Sizes { length: size, space: size, large: size }, entries: Mutex::new(Some(entries)) })
+        Ok(Self {
+            path,
+            sizes: Sizes { length: size, space: size, large: size, ..Sizes::default() },
+            entries: Mutex::new(Some(entries)),
+        })
     }
 
     fn directory(root: &Path, time: Timestamp, monitor: Arc<Monitor>) -> Result<Self, String> {
@@ -73,6 +84,8 @@ impl Source {
             sizes.length = sizes.length.saturating_add(length);
             sizes.large = sizes.large.saturating_add(if length > CHUNK_BYTES_MIN { length } else { 0 });
             sizes.space = sizes.space.saturating_add(data_bytes.next_multiple_of(4096) / found.nlink().max(1));
+            sizes.inodes += 1;
+            sizes.directories += u64::from(found.is_dir());
             monitor.advance(0);
         }
         // The same for all files, so that their times still compress.
@@ -173,13 +186,14 @@ struct Frames {
     input: Box<dyn Read + Send>,
     /// The rest of the current frame; `None` after the last one.
     left: Option<usize>,
+    monitor: Arc<Monitor>,
 }
 
 impl Read for Frames {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.left == Some(0) {
             let mut length = [0; 4];
-            self.input.read_exact(&mut length)?;
+            self.monitor.await_dump(|| self.input.read_exact(&mut length))?;
             self.left = Some(u32::from_be_bytes(length) as usize).filter(|length| *length > 0);
         }
         let Some(left) = &mut self.left else { return Ok(0) };

@@ -16,8 +16,11 @@ use testkit::require;
 
 use super::*;
 
-/// A store that refuses all changes after a number of them.
-struct Failing(Box<dyn Files>, AtomicIsize);
+mod damage;
+mod prune;
+
+/// A store that refuses all changes after a number of them, and does not list the paths that contain a text.
+struct Failing(Box<dyn Files>, AtomicIsize, Option<&'static str>);
 
 impl Failing {
     fn change<'a, T: Send + 'a>(&self, change: Pending<'a, T>) -> Pending<'a, T> {
@@ -39,7 +42,11 @@ impl Files for Failing {
     }
 
     fn page<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> Pending<'a, Page> {
-        self.0.page(prefix, after)
+        Box::pin(async move {
+            let mut page = self.0.page(prefix, after).await?;
+            page.files.retain(|(path, _)| self.2.is_none_or(|unlisted| !path.contains(unlisted)));
+            Ok(page)
+        })
     }
 
     fn delete<'a>(&'a self, path: &'a str) -> Pending<'a, ()> {
@@ -51,11 +58,17 @@ impl Files for Failing {
 struct Fixture {
     dir: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,
+    /// What the store leaves out of its listings.
+    unlisted: Option<&'static str>,
 }
 
 impl Fixture {
     fn new(fill: &str) -> Self {
-        let fixture = Self { dir: tempfile::tempdir().unwrap(), runtime: tokio::runtime::Runtime::new().unwrap() };
+        let fixture = Self {
+            dir: tempfile::tempdir().unwrap(),
+            runtime: tokio::runtime::Runtime::new().unwrap(),
+            unlisted: None,
+        };
         fixture.shell(&format!("mkdir -p store/owners source; cd source; {fill}"));
         fixture
     }
@@ -81,7 +94,7 @@ impl Fixture {
     fn run(&self, operation: Operation, changes: isize, dump: &[u8]) -> Result<Output, JobError> {
         let store =
             Destination { location: Location::Directory { path: self.path("store") }, credentials: None, ca: None };
-        let files = Box::new(Failing(bucket::open(&store).unwrap(), changes.into()));
+        let files = Box::new(Failing(bucket::open(&store).unwrap(), changes.into(), self.unlisted));
         let repository = RepositoryRef { subject: Subject::STATE, generation: 1, password: Secret("word".into()) };
         execute(
             files,
@@ -195,7 +208,11 @@ fn backup_and_prune_can_be_interrupted_at_every_write() {
     });
     let second = second.unwrap();
     fixture.shell(&format!("mkdir store/state/1/locks; touch store/state/1/locks/{:064}", 1));
-    let prune = Operation::Prune { kept: [second.snapshot.clone()].into(), expired: [first.snapshot].into() };
+    let prune = Operation::Prune {
+        kept: [second.snapshot.clone()].into(),
+        expired: [first.snapshot].into(),
+        started: base::clock::now(),
+    };
     let needed = (0..).position(|changes| {
         let is_done = fixture.run(prune.clone(), changes, &[]).is_ok();
         fixture.restore(&second).unwrap();

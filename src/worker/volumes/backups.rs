@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use backup_model::Consistency;
 use backup_model::job::Data;
+use backup_model::{Backup, Consistency, space};
 use k8s_openapi::api::core::v1::PersistentVolume;
+use placement::claims;
 
 use crate::claimed::ClaimedVolumes;
 use crate::context::Context;
@@ -145,12 +146,30 @@ impl<'a> BackupVolume<'a> {
         }
     }
 
-    /// The empty data that a restore of `bytes` fills; `None` if the volume is complete.
+    /// The empty data that the restore of a backup fills; `None` if the volume is complete.
     ///
     /// # Errors
     /// When it cannot be created.
-    pub async fn stage(&self, bytes: u64) -> Result<Option<Data>, String> {
-        self.context.local.stage(self.restored()?, bytes, self.scratch).await
+    pub async fn stage(&self, backup: &Backup) -> Result<Option<Data>, String> {
+        let volume = LocalVolume { restored_inodes: backup.inodes, ..self.restored()?.clone() };
+        self.context.local.stage(&volume, backup.bytes, self.scratch).await
+    }
+
+    /// The empty data that the drill of a backup fills; `None` if the disk has too little space. It is in a volume like the one
+    /// that a restore gives a claim of `requested` bytes, or of the size that the restore would ask for.
+    ///
+    /// # Errors
+    /// When it cannot be created.
+    pub async fn stage_drill(&self, backup: &Backup, requested: Option<i64>) -> Result<Option<Data>, String> {
+        let requested = requested.unwrap_or_else(|| claims::capacity_bytes(&self.volume));
+        let volume = LocalVolume {
+            bytes: space::larger_size(backup, requested).unwrap_or(requested).unsigned_abs(),
+            is_block: self.is_block(),
+            file_system: self.local.as_ref().map_or_else(|| "ext4".to_owned(), |local| local.file_system.clone()),
+            restored_inodes: backup.inodes,
+            ..LocalVolume::default()
+        };
+        self.context.local.stage_drill(&volume, backup.bytes, self.scratch).await
     }
 
     /// Whether its space is allocated in advance, so that writes to it cannot fill the disk.

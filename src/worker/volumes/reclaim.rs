@@ -98,7 +98,11 @@ async fn grow(context: &Context, volume: &PersistentVolume) -> Result<(), String
     };
     // An older image among the deleted ones must not take the place of a replica's.
     if claims::replicas::active(volume).is_none_or(|it| it.record.phase == replica_model::Phase::Adopting) {
-        context.local.keep(&local).await?;
+        let has_data = context.local.keep(&local).await?;
+        // `barque restore --volume` creates a volume with a size that is not marked as made, and waits for this answer.
+        if has_data && !local.is_made && local.recorded_bytes > 0 {
+            return record_size(context, volume, local.recorded_bytes).await.map(drop);
+        }
     }
     if local.is_growing && context.local.grow(&local).await? {
         record_size(context, volume, local.bytes).await?;

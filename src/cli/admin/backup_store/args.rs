@@ -177,8 +177,15 @@ pub struct RestoreArgs {
     /// Restore a claim that was restored within a week, or from the same backup
     #[arg(long)]
     pub again: bool,
+    /// Restore the intact files of a damaged backup, and name the others
+    #[arg(long)]
+    pub skip_damaged: bool,
+    /// Give the claim this volume back, which an earlier restore has replaced
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(conflicts_with_all = ["at", "copy", "size", "again", "skip_damaged", "cancel"])]
+    pub volume: Option<String>,
     /// Cancel the restore of a claim, and give it its former volume back
-    #[arg(long, conflicts_with_all = ["at", "copy", "size", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["at", "copy", "size", "dry_run", "skip_damaged"])]
     pub cancel: bool,
     /// Only show what would be done
     #[arg(long)]

@@ -46,6 +46,17 @@ impl Connection {
         self.send(Self::call(&request)).await
     }
 
+    /// `None` if the master is of an older release, which cannot decode the request.
+    pub async fn ask_if_known<T: DeserializeOwned>(&self, request: Request) -> Result<Option<T>, Error> {
+        let answer = async {
+            match self.client.json(Self::call(&request)).await {
+                Err(client::Error::Api { code: 400, .. }) => Ok(None),
+                answer => answer.map(Some).map_err(explain),
+            }
+        };
+        quorum::guard(&self.client, answer).await?.map(decode).transpose()
+    }
+
     /// `None` without a store.
     pub async fn overview(&self) -> Result<Option<Overview>, Error> {
         self.send(Call::get(STORE).deadline(DEADLINE)).await
@@ -63,8 +74,12 @@ impl Connection {
 
     async fn send<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
         let answer = quorum::guard(&self.client, async { self.client.json(call).await.map_err(explain) }).await?;
-        serde_json::from_value(answer).map_err(|_| refused("failed to decode the master's answer: use its release"))
+        decode(answer)
     }
+}
+
+fn decode<T: DeserializeOwned>(answer: serde_json::Value) -> Result<T, Error> {
+    serde_json::from_value(answer).map_err(|_| refused("failed to decode the master's answer: use its release"))
 }
 
 pub fn explain(error: client::Error) -> Error {

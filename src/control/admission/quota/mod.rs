@@ -6,6 +6,7 @@
 //! recalculates the usage when objects release resources, with a [`Tally`].
 
 mod recalculation;
+mod replacement;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -15,13 +16,14 @@ use jiff::Timestamp;
 use objects::managed_fields::{self, Manager};
 use objects::pod_resources::{Amounts, add, amounts, to_value};
 use objects::quantity::Quantity;
-use objects::{Key, Object, Status, kind, time};
+use objects::{Key, Kind, Object, Status, kind, time};
 use serde_json::Value;
 use state::{Change, Precondition, Stored};
 
 use crate::request::{Operation, Request};
 use crate::values::{list, text, value_of};
 pub use recalculation::{Recalculation, Tally, may_admit_more, needs_recalculation};
+pub use replacement::{refusal_of_growth, refusal_of_recreation};
 use usage::{fits_scopes, usage};
 
 /// Resources that every container has to specify if a quota limits them.
@@ -77,7 +79,7 @@ pub fn charge(request: &Request<'_>, object: &Value, charges: &mut QuotaCharges)
         }
         let name = &stored.key.name;
         let hard = amounts(&quota["status"]["hard"]);
-        if let Some(why) = missing_requirements(request, object, &hard) {
+        if let Some(why) = missing_requirements(request.kind, object, &hard) {
             return Err(request.forbidden(object, format!("failed quota: {name}: {why}")));
         }
         let wanted = wanted.get_or_insert_with(|| usage(request.kind, object, request.now));
@@ -145,8 +147,9 @@ fn counts(request: &Request<'_>, object: &Value) -> bool {
 }
 
 /// The error for containers that do not specify a resource that a quota limits.
-fn missing_requirements(request: &Request<'_>, object: &Value, hard: &Amounts) -> Option<String> {
-    if !request.is("", "Pod") || object["spec"]["resources"].as_object().is_some_and(|whole| !whole.is_empty()) {
+fn missing_requirements(kind: &Kind, object: &Value, hard: &Amounts) -> Option<String> {
+    let is_pod = kind.group.is_empty() && kind.kind == "Pod";
+    if !is_pod || object["spec"]["resources"].as_object().is_some_and(|whole| !whole.is_empty()) {
         return None;
     }
     let mut missing: Vec<String> = Vec::new();

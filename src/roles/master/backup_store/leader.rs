@@ -66,7 +66,7 @@ async fn perform(service: &Service, backups: &Arc<Backups>, name: &str) {
         match (&record.run, record.backups.last()) {
             (Some(Run { task: Task::Backup, .. }), _) => back_up(service, backups, &opened, &record).await,
             (Some(Run { task: Task::Drill, .. }), Some(newest)) => drill(service, &opened, newest).await,
-            (Some(Run { task: Task::Prune, .. }), _) => prune(&opened, &record).await,
+            (Some(run @ Run { task: Task::Prune, .. }), _) => prune(&opened, &record, run).await,
             _ => Err("the leader cannot do this run".to_owned().into()),
         }
     };
@@ -102,7 +102,7 @@ async fn drill(service: &Service, opened: &Opened, backup: &Backup) -> Result<Ou
 }
 
 /// Prunes the current repository. A damaged one stays as it is, and is deleted when its last backup has expired.
-async fn prune(opened: &Opened, record: &Record) -> Result<Outcome, JobError> {
+async fn prune(opened: &Opened, record: &Record, run: &Run) -> Result<Outcome, JobError> {
     let bucket = opened.bucket().map_err(|status| status.message)?;
     for generation in record.unused_generations() {
         let root = format!("{}/{generation}/", record.subject.path());
@@ -115,10 +115,12 @@ async fn prune(opened: &Opened, record: &Record) -> Result<Outcome, JobError> {
             return Err(format!("the store's listing of {root} is incomplete: check the server").into());
         }
     }
-    if record.parent().is_some() {
+    // Failed runs may have left dumps in a repository that has no backup yet.
+    if !record.unused_generations().contains(&record.generation) {
         let current = record.backups.iter().filter(|backup| backup.generation == record.generation);
         let kept = current.flat_map(Backup::snapshots).cloned().collect();
-        let operation = Operation::Prune { kept, expired: record.expired.iter().cloned().collect() };
+        let operation =
+            Operation::Prune { kept, expired: record.expired.iter().cloned().collect(), started: run.started };
         run_job(&opened.recovery, &record.subject, record.generation, operation).await?;
     }
     Ok(Outcome::Done)

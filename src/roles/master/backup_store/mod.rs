@@ -8,6 +8,7 @@ mod leader;
 mod namespaces;
 mod nodes;
 mod owners;
+mod restores;
 mod runs;
 pub(crate) mod sealed;
 mod service;

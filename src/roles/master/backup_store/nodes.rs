@@ -39,6 +39,8 @@ pub(super) async fn assignment(service: &Service, node: &str, run: &str) -> Resu
         now: Some(now),
         claim: present.unwrap_or_else(|| record.subject.clone()),
         volume: volume.to_owned(),
+        requested_bytes: claim.as_deref().map(claims::requested_bytes),
+        skips_damaged: record.restore.as_ref().is_some_and(|restore| restore.skips_damaged),
         repository: opened.recovery.key.repository(subject, generation),
         backup: backup.cloned(),
         presigned: opened.settings.conditional_writes.then_some(Presigned { ca: opened.recovery.store.ca }),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup_model::api::{Report, parse_run_name};
-use backup_model::{Owner, Ownership, Record, Recovery, Settings, Subject, Task, Withdrawal};
+use backup_model::{JobError, Outcome, Owner, Ownership, Record, Recovery, Settings, Subject, Task, Withdrawal};
 use bucket::Bucket;
 use identity::Seal;
 use objects::{Key, Object, Status};
@@ -138,10 +138,13 @@ impl Service {
                         other = Some(Record { outdated: true, ..opened.record(&Subject::STATE)? });
                     }
                     // Later backups must not share data with one that a restore has found damaged.
-                    if task == Some(Task::Restore) && result.as_ref().is_err_and(|error| error.is_damage) {
+                    let is_damage = matches!(result, Ok(Outcome::Salvaged(_)) | Err(JobError { is_damage: true, .. }));
+                    if task == Some(Task::Restore) && is_damage {
                         let (source, damaged) = record.repository_for(Task::Restore);
-                        other = (*source != record.subject).then(|| opened.record(source)).transpose()?;
-                        let source = other.as_mut().unwrap_or(&mut record);
+                        if *source != record.subject {
+                            other = Some(opened.record(source)?);
+                        }
+                        let source = other.as_mut().filter(|it| !it.subject.is_state()).unwrap_or(&mut record);
                         source.generation = source.generation.max(damaged + 1);
                     }
                 }

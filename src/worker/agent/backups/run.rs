@@ -182,6 +182,9 @@ fn record_event(context: &Context, assignment: &Assignment, result: &Result<Outc
         (Task::Backup, Err(error)) => ("BackupFailed", error.to_string()),
         (Task::Drill, Err(error)) => ("DrillFailed", error.to_string()),
         (Task::Restore, Err(error)) => ("RestoreFailed", error.to_string()),
+        (Task::Restore, Ok(Outcome::Salvaged(damage))) => {
+            ("Restored", format!("The volume was restored from a damaged backup, without {damage}"))
+        }
         (Task::Restore, Ok(_)) => ("Restored", "The volume was restored from a backup".to_owned()),
         _ => return,
     };

@@ -15,6 +15,8 @@ use crate::programs::run;
 
 /// The name of a snapshot's file in a scratch directory.
 const COPY: &str = "copy";
+/// The name of a drill's volume in a scratch directory.
+const DRILL: &str = "drill";
 
 /// A volume as it is at one instant.
 pub(crate) enum Frozen {
@@ -158,6 +160,28 @@ impl LocalVolumes {
         // The size of a block volume's backup includes its holes.
         let unreserved = scratch::FREE_BYTES_MIN.saturating_add(if volume.is_block { 0 } else { bytes });
         image::make_room(self.place.path(), if self.reserves(volume) { volume.bytes } else { unreserved })?;
+        self.create_in(scratch, volume, &[]).await.map(Some)
+    }
+
+    /// Creates an empty volume for a drill, like the one that a restore would fill; `None` if the disk has too little space
+    /// for `bytes`. Only what is written takes space.
+    pub async fn stage_drill(
+        &self,
+        volume: &LocalVolume,
+        bytes: u64,
+        scratch: &Scratch,
+    ) -> Result<Option<Data>, String> {
+        if !scratch.has_space(bytes) {
+            return Ok(None);
+        }
+        let sparse = LocalVolume { name: DRILL.to_owned(), reserved: false, ..volume.clone() };
+        // Otherwise ext4 would write all its inode tables in the background.
+        let options: &[&str] = if volume.file_system == "ext4" { &["noinit_itable"] } else { &[] };
+        self.create_in(scratch, &sparse, options).await.map(Some)
+    }
+
+    /// Creates a volume in a scratch directory, and mounts it with these options instead of its own.
+    async fn create_in(&self, scratch: &Scratch, volume: &LocalVolume, options: &[&str]) -> Result<Data, String> {
         let data = match &self.plain {
             Some(reason) if volume.is_block => return Err(format!("volumeMode Block requires loop devices: {reason}")),
             Some(_) => scratch.0.join(&volume.name).join(DATA),
@@ -165,15 +189,16 @@ impl LocalVolumes {
                 image::make(&scratch.0, volume).await?;
                 let staged = image::path(&scratch.0, &volume.name);
                 if volume.is_block {
-                    return Ok(Some(Data::Image(staged)));
+                    return Ok(Data::Image(staged));
                 }
-                let writable = LocalVolume { mount_options: Vec::new(), ..volume.clone() };
+                let mount_options = options.iter().map(|option| (*option).to_owned()).collect();
+                let writable = LocalVolume { mount_options, ..volume.clone() };
                 image::mount(&staged, &scratch.mount_point(), &writable, false).await??;
                 scratch.mount_point().join(DATA)
             }
         };
         fs::create_dir_all(&data).map_err(|error| failed(&data, &error))?;
-        Ok(Some(Data::Directory(data)))
+        Ok(Data::Directory(data))
     }
 
     /// Gives a staged volume its name, which makes it available to pods.
@@ -191,22 +216,6 @@ impl LocalVolumes {
             renamed.and_then(|()| fs::File::open(folder)?.sync_all()).map_err(|error| failed(&target, &error))
         })
         .await
-    }
-}
-
-impl Scratch {
-    /// Where a drill writes a backup of this size; `None` if the disk has too little space.
-    ///
-    /// # Errors
-    /// When it cannot be created.
-    pub fn drill_target(&self, bytes: u64, is_block: bool) -> Result<Option<Data>, String> {
-        let path = self.0.join(DATA);
-        let created = match self.has_space(bytes) {
-            false => return Ok(None),
-            true if is_block => fs::File::create(&path).map(|_| Data::Image(path.clone())),
-            true => fs::create_dir(&path).map(|()| Data::Directory(path.clone())),
-        };
-        created.map(Some).map_err(|error| failed(&path, &error))
     }
 }
 

@@ -36,12 +36,17 @@ pub(super) fn image_bytes(volume: &LocalVolume) -> u64 {
 }
 
 /// Creates a file system in an image. Nothing is discarded, which would free the reserved space.
-pub(super) async fn create(image: &Path, file_system: &str) -> Result<(), String> {
+pub(super) async fn create(image: &Path, volume: &LocalVolume) -> Result<(), String> {
     let image = image.display().to_string();
-    match file_system {
+    match volume.file_system.as_str() {
         "ext4" => {
             // No blocks are reserved for root: the volume has one user.
-            let options = ["-q", "-F", "-b", BLOCK, "-I", "256", "-m", "0", "-E", "nodiscard"];
+            let mut options = vec!["-q", "-F", "-b", BLOCK, "-I", "256", "-m", "0", "-E", "nodiscard"];
+            // A backup of another kind of volume can have more files than the usual number of inodes.
+            let inodes = backup_model::space::inode_count(image_bytes(volume), volume.restored_inodes).to_string();
+            if volume.restored_inodes > 0 {
+                options.extend(["-N", &inodes]);
+            }
             run("mkfs.ext4", &[&options[..], &["-O", EXT4_FEATURES, &image]].concat()).await.map(drop)
         }
         "xfs" => {

@@ -42,7 +42,7 @@ pub(super) async fn make(folder: &Path, volume: &LocalVolume) -> Result<(), Stri
         let owned_folder = folder.to_owned();
         base::blocking(move || allocate(&owned_folder, &place, size, reserved)).await?;
         if !volume.is_block {
-            file_system::create(&draft, &volume.file_system).await?;
+            file_system::create(&draft, volume).await?;
         }
         let (draft, target, folder) = (draft.clone(), target.clone(), folder.to_owned());
         let finish = move || -> io::Result<()> {

@@ -403,12 +403,13 @@ impl LocalVolumes {
         blocking(move || deleted::soft_delete(&folder, &volume)).await
     }
 
-    /// Brings the data of a volume back that has been created again after its deletion, before their time is over.
-    pub async fn keep(&self, volume: &LocalVolume) -> Result<(), String> {
+    /// Brings the data of a volume back that has been created again after its deletion, before their time is over. Returns
+    /// whether the volume has data.
+    pub async fn keep(&self, volume: &LocalVolume) -> Result<bool, String> {
         self.place.check()?;
         let lock = self.lock(&volume.name);
         let _guard = lock.lock().await;
-        self.exist_or_restore(&volume.name).map(drop)
+        self.exist_or_restore(&volume.name)
     }
 
     /// The volumes whose files are on this node.

@@ -15,6 +15,7 @@ fn volume(name: &str, mib: u64, reserved: bool) -> LocalVolume {
         bytes: mib << 20,
         is_block: false,
         file_system: "ext4".to_owned(),
+        restored_inodes: 0,
         reserved,
         is_made: false,
         is_by_hand: false,

@@ -16,6 +16,8 @@ pub(crate) struct LocalVolume {
     pub is_block: bool,
     /// Its file system, such as `ext4`.
     pub file_system: String,
+    /// The number of files that a restore puts into a new volume; otherwise 0.
+    pub restored_inodes: u64,
     /// Whether it takes its room from the beginning.
     pub reserved: bool,
     /// Whether its data were made before.
@@ -57,6 +59,7 @@ impl LocalVolume {
             bytes: u64::try_from(claims::capacity_bytes(volume)).unwrap_or(0),
             is_block: spec.volume_mode.as_deref() == Some("Block"),
             file_system: source.fs_type.clone().filter(|kind| !kind.is_empty()).unwrap_or_else(|| "ext4".to_owned()),
+            restored_inodes: 0,
             reserved: claims::reserved_bytes(volume) > 0,
             is_made: annotations.is_some_and(|all| all.contains_key(claims::MADE)),
             is_by_hand: !claims::is_provisioned(volume),

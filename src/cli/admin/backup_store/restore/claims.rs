@@ -1,7 +1,7 @@
 //! The plans for one claim, and for the claims of a lost node.
 
 use backup_model::api::ClaimName;
-use backup_model::{Backup, Record, restore, text};
+use backup_model::{Backup, Record, restore, template, text};
 use base::percent::encode;
 use explain::ObjectRef;
 use explain::undelete::Step;
@@ -12,21 +12,24 @@ use objects::quantity::Quantity;
 use placement::claims;
 use serde_json::{Value, json};
 
+use super::deleted;
 use super::plan::{Plan, claims_path, decode, find};
 use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::{Connection, newest, refused};
 
-const VOLUMES: &str = "/api/v1/persistentvolumes";
+pub const VOLUMES: &str = "/api/v1/persistentvolumes";
 const NOT_SHARED: &str = "All its pods must then run on one node, and its manifest must not set volumeName. To keep its \
     volume, restore with --as and copy the files.";
+const NO_ANNOTATIONS: &str = "Its annotations were not kept. If Helm installed it, set meta.helm.sh/release-name and \
+    meta.helm.sh/release-namespace again.";
 /// For this long after a restore, the same command is taken for a repetition.
 const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 pub async fn of_claim(connection: &Connection, source: ClaimName, args: &RestoreArgs) -> Result<Plan, Error> {
     let (records, mut plan) = (connection.records(&source).await?, Plan::default());
     let (record, backup) = newest(&records, &source, args.at)?;
-    let target = ClaimName { name: args.copy.clone().unwrap_or(source.name), namespace: source.namespace };
+    let target = ClaimName { name: args.copy.clone().unwrap_or_else(|| source.name.clone()), ..source.clone() };
     let present: Option<PersistentVolumeClaim> =
         find(&connection.client, &claims_path(&target.namespace), &target.name).await?;
     let volume: Option<PersistentVolume> = match present.as_ref().and_then(claims::bound_volume) {
@@ -69,12 +72,24 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
             return Ok(plan);
         }
     }
+    if record.deleted.is_some() || (present.is_none() && args.copy.is_none()) {
+        plan.lines.extend(deleted::newer_data(connection, &source).await);
+    }
     plan.add(target.clone(), (record, backup), args.size);
     let claim = match present {
         Some(claim) => claim,
-        None => decode(&plan.objects.steps.push_mut(creation(&target, record, args.size)).manifest)?,
+        None => {
+            let manifest = if target != source {
+                template::copy(&record.template, &target.name)
+            } else if let Some(complete) = deleted::template_of(connection, record).await {
+                complete
+            } else {
+                plan.lines.push(NO_ANNOTATIONS.to_owned());
+                record.template.clone()
+            };
+            decode(&plan.objects.steps.push_mut(creation(&target, manifest, args.size)).manifest)?
+        }
     };
-    restore::check_target(&claim, &record.template, backup, args.size).map_err(refused)?;
     let is_local = volume.as_ref().is_none_or(claims::is_local);
     if let Some(volume) = claims::bound_volume(&claim).filter(|_| claims::restore_of(&claim).is_none()) {
         let kept = if is_local { "is kept for at least a day, unless its space is needed" } else { "is retained" };
@@ -101,12 +116,7 @@ pub async fn record_of(
     Ok(Record::of_claim(&records, claim.metadata.uid.as_deref().unwrap_or_default()).cloned().unwrap_or_default())
 }
 
-fn creation(ClaimName { namespace, name }: &ClaimName, source: &Record, size: Option<i64>) -> Step {
-    let mut manifest = source.template.clone();
-    // Labels would make a copy part of the original's release or operator.
-    if *name != source.subject.name {
-        manifest["metadata"] = json!({});
-    }
+fn creation(ClaimName { namespace, name }: &ClaimName, mut manifest: Value, size: Option<i64>) -> Step {
     manifest["metadata"]["name"] = json!(name);
     if let Some(size) = size {
         manifest["spec"]["resources"] = json!({"requests": {"storage": Quantity::from_bytes(size).to_string()}});
@@ -153,21 +163,29 @@ pub async fn of_node(connection: &Connection, node: &str, at: Option<Timestamp>)
                 "Claim {}/{} has a current copy on another node, and needs no restore.",
                 target.namespace, target.name
             )),
-            Some(_) if claim.metadata.deletion_timestamp.is_some() => plan
-                .lines
-                .push(format!("Claim {} is being deleted. Restore it by its name once it is gone.", record.subject)),
+            Some(_) if claim.metadata.deletion_timestamp.is_some() => {
+                plan.lines.push(format!("Claim {} is being deleted, and is left out.", record.subject));
+                plan.failures
+                    .push(format!("claim {} is being deleted: restore it by its name once it is gone", record.subject));
+            }
             Some(backup) => {
                 plan.add(target, (&record, backup), restore::larger_size(backup, claims::requested_bytes(&claim)))
             }
-            None => plan
-                .lines
-                .push(format!("Claim {}/{} has NO BACKUP, and its pods keep waiting.", target.namespace, target.name)),
+            None => {
+                let ClaimName { namespace, name } = target;
+                let which = if record.backups.is_empty() { "" } else { " as old as --at" };
+                plan.lines.push(format!("Claim {namespace}/{name} has NO BACKUP{which}, and its pods keep waiting."));
+                plan.failures.push(format!(
+                    "claim {namespace}/{name} has no backup{which}: bring {node} back, or recreate the claim to start without its data"
+                ));
+            }
         }
     }
     match (plan.restores.is_empty(), plan.lines.is_empty()) {
         (false, _) => plan
             .lines
             .push(format!("Their pods are deleted by force, and start on other nodes. Make sure that {node} is off.")),
+        (true, false) if plan.failures.is_empty() => {}
         (true, false) => {
             return Err(refused(format!("no claim on node {node} can be restored. {}", plan.lines.join(" "))));
         }

@@ -1,22 +1,26 @@
 //! `barque restore`: shows a plan, creates missing objects with the user's permissions, and follows the cluster's work.
 
 mod alternatives;
+mod check;
 mod claims;
+mod deleted;
 mod existing;
 mod follow;
 mod namespace;
 mod plan;
+mod way_back;
 
 use std::io::IsTerminal;
 
-use backup_model::api::Request;
+use backup_model::api::{ClaimName, Request};
 use backup_model::restore::SUSPENDED_LABEL;
 use base::percent::encode;
 use client::PatchKind;
 use explain::text::{counted, paragraph, printable};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use self::plan::Plan;
+use self::follow::Begun;
+use self::plan::{Plan, find};
 use super::args::{RestoreArgs, Target};
 use super::connection::{Connection, refused};
 use crate::insight::undelete;
@@ -27,22 +31,36 @@ pub async fn run(args: RestoreArgs) -> Result<(), Error> {
     check_flags(&args)?;
     let connection = &Connection::open(&args.cluster)?;
     let claim = |name: &str| connection.claim(args.namespace.as_deref(), name);
-    let plan = match &args.target {
+    if let (Target::Claim(name), Some(volume)) = (&args.target, &args.volume) {
+        return Box::pin(way_back::run(connection, claim(name), volume, &args)).await;
+    }
+    let mut plan = match &args.target {
         Target::CronJobs => return resume_cron_jobs(connection, &args).await,
         Target::Claim(name) if args.cancel => return follow::cancel(connection, claim(name)).await,
-        Target::Claim(name) => claims::of_claim(connection, claim(name), &args).await?,
+        Target::Claim(name) => Box::pin(claims::of_claim(connection, claim(name), &args)).await?,
         Target::Node(name) => claims::of_node(connection, name, args.at).await?,
         Target::Namespace(name) => namespace::plan(connection, name, &args).await?,
     };
+    Box::pin(check::run(connection, &mut plan, &args)).await?;
+    let ways_back = way_back::commands(connection, &plan).await?;
     print!("{}", plan.lines.iter().map(|line| paragraph("", &printable(line))).collect::<String>());
+    if !ways_back.is_empty() {
+        println!("To go back after the restore:");
+        ways_back.iter().for_each(|(_, command)| println!("  {command}"));
+    }
     if args.dry_run || plan.objects.steps.is_empty() && plan.restores.is_empty() {
         println!("Nothing was changed.");
-        return Ok(());
+        return if plan.failures.is_empty() { Ok(()) } else { Err(refused(plan.failures.join("; "))) };
     }
+    confirm(&args)?;
+    perform(connection, plan, &ways_back).await
+}
+
+fn confirm(args: &RestoreArgs) -> Result<(), Error> {
     if !args.yes && std::io::stdin().is_terminal() && !progress::confirm("Continue?") {
         return Err(refused("nothing was changed"));
     }
-    perform(connection, plan).await
+    Ok(())
 }
 
 fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
@@ -51,6 +69,8 @@ fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
     let is_cron_jobs = matches!(args.target, Target::CronJobs);
     let misplaced = [
         ("--cancel", args.cancel && !is_claim),
+        ("--volume", args.volume.is_some() && !is_claim),
+        ("--skip-damaged", args.skip_damaged && is_cron_jobs),
         ("--again", args.again && (!is_claim || args.copy.is_some())),
         ("--size", args.size.is_some() && !is_claim),
         ("--as", args.copy.is_some() && !is_claim && !is_namespace),
@@ -67,7 +87,7 @@ fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
     }
 }
 
-async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
+async fn perform(connection: &Connection, plan: Plan, ways_back: &[(ClaimName, String)]) -> Result<(), Error> {
     let print = |one: &undelete::Restored| print!("{}", one.render().replacen("restored ", "created  ", 1));
     let created = undelete::perform(&connection.client, &plan.objects, print).await;
     let failed: Vec<_> = created.iter().filter(|one| one.error.is_some()).collect();
@@ -84,12 +104,14 @@ async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
     let (mut begun, mut refusals) = (Vec::new(), Vec::new());
     for request in plan.restores {
         let snapshot = request.snapshot.clone();
+        let way_back = ways_back.iter().find(|(claim, _)| *claim == request.target).map(|(_, command)| command.clone());
         match connection.ask(Request::Restore(Box::new(request))).await {
-            Ok(subject) => begun.push((subject, snapshot)),
+            Ok(subject) => begun.push(Begun { subject, snapshot, way_back }),
             Err(error) => refusals.push(error),
         }
     }
-    refusals.extend(follow::restores(connection, begun).await.err());
+    refusals.extend(follow::restores(connection, begun).await.unwrap_or_else(|error| vec![error]));
+    refusals.extend(plan.failures.iter().map(refused));
     if let Some(last) = refusals.pop() {
         refusals.iter().for_each(|error| eprintln!("barque: {error}"));
         return Err(last);
@@ -98,6 +120,11 @@ async fn perform(connection: &Connection, plan: Plan) -> Result<(), Error> {
 }
 
 async fn resume_cron_jobs(connection: &Connection, args: &RestoreArgs) -> Result<(), Error> {
+    if let Some(namespace) = &args.namespace
+        && find::<Value>(&connection.client, "/api/v1/namespaces", namespace).await?.is_none()
+    {
+        return Err(refused(format!("namespace {namespace} not found: check -n")));
+    }
     let scope =
         args.namespace.as_ref().map(|namespace| format!("/namespaces/{}", encode(namespace))).unwrap_or_default();
     let listed = connection

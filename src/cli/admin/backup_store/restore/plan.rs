@@ -20,6 +20,8 @@ pub struct Plan {
     pub objects: Restoration,
     /// The claims to fill.
     pub restores: Vec<RestoreRequest>,
+    /// What was asked for and cannot be done. The command does the rest, and then fails with these.
+    pub failures: Vec<String>,
 }
 
 impl Plan {
@@ -33,7 +35,7 @@ impl Plan {
             line += " A database may not start from live files.";
         }
         if backup.generation < record.generation {
-            line += " Its repository was found damaged, so this may fail.";
+            line += " Its repository was found damaged.";
         }
         self.lines.push(line);
         self.restores.push(RestoreRequest {
@@ -42,6 +44,7 @@ impl Plan {
             snapshot: backup.snapshot.clone(),
             size,
             resumes: false,
+            skips_damaged: false,
         });
     }
 

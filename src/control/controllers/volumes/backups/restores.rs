@@ -75,7 +75,12 @@ pub(super) fn advance(
                 restore.waits_for = Some("another `barque restore`, because the former volume is gone".to_owned());
                 return Ok(());
             };
-            set_policy(draft, volume, &former.reclaim_policy)?;
+            // A volume that an earlier restore has replaced may name another uid of the claim, or none.
+            let claim = value_of(stored)?;
+            draft.edit(volume, |volume| {
+                volume["spec"]["persistentVolumeReclaimPolicy"] = json!(former.reclaim_policy);
+                claims::bind_volume(volume, &claim);
+            })?;
             let volume = value_of(volume)?;
             draft.edit_immutable(stored, |claim| {
                 request(claim, restore.size.and(former.requested));

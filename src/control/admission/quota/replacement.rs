@@ -1,0 +1,52 @@
+//! Whether quotas will admit what the control plane is about to do to an object that exists.
+
+use jiff::Timestamp;
+use objects::Kind;
+use objects::pod_resources::amounts;
+use objects::quantity::Quantity;
+use serde_json::Value;
+use state::State;
+
+use super::missing_requirements;
+use super::usage::{fits_scopes, usage};
+use crate::values::{text, value_of};
+
+/// Why a quota would refuse to create an object again after its deletion. A quota may be newer than the object, or may
+/// have been lowered.
+pub fn refusal_of_recreation(state: &State, kind: &Kind, object: &Value, now: Timestamp) -> Option<String> {
+    let wanted = usage(kind, object, now);
+    quotas_of(state, kind, object).find_map(|quota| {
+        let name = text(&quota["metadata"]["name"]);
+        if let Some(why) = missing_requirements(kind, object, &amounts(&quota["status"]["hard"])) {
+            return Some(format!("quota {name} says that it {why}"));
+        }
+        let mut charged = wanted.iter().filter(|(_, amount)| amount.sign() > 0);
+        charged.find_map(|(resource, _)| excess(&quota, resource, Quantity::ZERO))
+    })
+}
+
+/// Why a quota would refuse the change of an object from `old` to `new`.
+pub fn refusal_of_growth(state: &State, kind: &Kind, old: &Value, new: &Value, now: Timestamp) -> Option<String> {
+    let before = usage(kind, old, now);
+    let after = usage(kind, new, now);
+    quotas_of(state, kind, new).find_map(|quota| {
+        after.iter().find_map(|(resource, amount)| {
+            let more = amount.minus(before.get(resource).copied().unwrap_or(Quantity::ZERO));
+            if more.sign() > 0 { excess(&quota, resource, more) } else { None }
+        })
+    })
+}
+
+fn quotas_of(state: &State, kind: &Kind, object: &Value) -> impl Iterator<Item = Value> + use<> {
+    let resource = "resourcequotas".into();
+    let all = state.list_in(&resource, text(&object["metadata"]["namespace"])).filter_map(|stored| value_of(stored));
+    all.filter(|quota| fits_scopes(quota, kind, object)).collect::<Vec<_>>().into_iter()
+}
+
+/// Describes how a quota's usage of a resource exceeds its limit, once it has grown by `more`.
+fn excess(quota: &Value, resource: &str, more: Quantity) -> Option<String> {
+    let hard = *amounts(&quota["status"]["hard"]).get(resource)?;
+    let used = amounts(&quota["status"]["used"]).get(resource).copied().unwrap_or(Quantity::ZERO).plus(more);
+    let name = text(&quota["metadata"]["name"]);
+    (used > hard).then(|| format!("quota {name} limits {resource} to {hard}, and {used} would be used"))
+}

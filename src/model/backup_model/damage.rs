@@ -1,0 +1,79 @@
+//! The files of a backup that cannot be restored, because the store has lost or corrupted their data.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The most files that are named. The names are part of the replicated state.
+const NAMES_MAX: usize = 100;
+/// The longest name, in characters. A longer one keeps its end.
+const NAME_LENGTH_MAX: usize = 200;
+/// The names in the message of a failure take about this many characters, so that its remedy is not cut off.
+const MESSAGE_NAMES_LENGTH: usize = 250;
+
+/// The damaged files of one backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    /// The first defect that was found in the store.
+    pub cause: String,
+    /// The number of damaged files. A directory whose listing is lost counts as one.
+    pub count: usize,
+    /// The paths of the first files in their volume. For a block volume these are ranges of bytes.
+    pub names: Vec<String>,
+}
+
+impl Damage {
+    /// Lists these files; `None` if there are none.
+    pub fn new(cause: &str, names: impl IntoIterator<Item = String>) -> Option<Self> {
+        let mut names = names.into_iter();
+        let listed: Vec<String> = names.by_ref().take(NAMES_MAX).map(|name| shortened(&name)).collect();
+        let count = listed.len() + names.count();
+        (count > 0).then(|| Self { cause: shortened(cause), count, names: listed })
+    }
+
+    /// Applies the limits to what a node has reported.
+    pub(crate) fn bounded(self) -> Option<Self> {
+        let listed = Self::new(&self.cause, self.names)?;
+        Some(Self { count: self.count.max(listed.count), ..listed })
+    }
+}
+
+impl fmt::Display for Damage {
+    /// Names as many files as fit into a sentence.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = Vec::new();
+        let mut length = 0;
+        for name in &self.names {
+            if length >= MESSAGE_NAMES_LENGTH {
+                break;
+            }
+            length += name.len() + 2;
+            shown.push(name.as_str());
+        }
+        formatter.write_str(&shown.join(", "))?;
+        match self.count.saturating_sub(shown.len()) {
+            0 => Ok(()),
+            more => write!(formatter, " and {more} more"),
+        }
+    }
+}
+
+fn shortened(text: &str) -> String {
+    let surplus = text.chars().count().saturating_sub(NAME_LENGTH_MAX);
+    text.chars().skip(surplus).map(|letter| if letter.is_control() { '?' } else { letter }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_about_many_long_names_keeps_its_count_and_its_remedy() {
+        let names = (0..5_000).map(|number| format!("{}/{number}", "x".repeat(900)));
+        let damage = Damage::new(&"y".repeat(900), names).unwrap();
+        assert_eq!((damage.count, damage.names.len()), (5_000, NAMES_MAX));
+        let message = crate::JobError::from(&damage).message;
+        assert!(message.len() < 1_000 && message.contains("x/1 and 4998 more. `barque restore --skip-damaged`"));
+        assert_eq!(Damage::new("nothing", []), None);
+    }
+}

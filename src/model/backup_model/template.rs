@@ -1,0 +1,76 @@
+//! What a record keeps of its claim, so that a restore can create the claim again, or another one like it.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use placement::claims::{MOVE_TO, REPLICAS, RESTORE};
+use serde_json::{Value, json};
+
+/// The beginnings of annotations that describe a claim's present volume, or ask for something to be done with it.
+const OF_THE_VOLUME: [&str; 5] =
+    ["pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/storage-provisioner", MOVE_TO, RESTORE];
+/// The annotations that choose a kind of volume. A copy gets only these.
+const OF_A_COPY: [&str; 2] = [REPLICAS, "volume.beta.kubernetes.io/storage-class"];
+
+/// The manifest of a claim as its user wrote it. It has no owner references: an owner that is gone would have the new
+/// claim deleted.
+pub fn of(claim: &PersistentVolumeClaim) -> Value {
+    let mut spec = claim.spec.clone().unwrap_or_default();
+    spec.volume_name = None;
+    let all = claim.metadata.annotations.iter().flatten();
+    let annotations: BTreeMap<&String, &String> =
+        all.filter(|(key, _)| !OF_THE_VOLUME.iter().any(|start| key.starts_with(start))).collect();
+    json!({
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": {"name": claim.metadata.name, "labels": claim.metadata.labels, "annotations": annotations},
+        "spec": spec,
+    })
+}
+
+/// Whether a template has its claim's annotations. Release 0.4.0 kept neither them nor the name.
+pub fn is_complete(template: &Value) -> bool {
+    template["metadata"]["name"].is_string()
+}
+
+/// The manifest of a claim with another name. Labels and annotations would make it part of the original's Helm release
+/// or operator.
+pub fn copy(template: &Value, name: &str) -> Value {
+    let mut manifest = template.clone();
+    manifest["metadata"] = json!({"name": name});
+    for key in OF_A_COPY {
+        if let Some(value) = template["metadata"]["annotations"].get(key) {
+            manifest["metadata"]["annotations"][key] = value.clone();
+        }
+    }
+    if let Some(spec) = manifest["spec"].as_object_mut() {
+        spec.retain(|field, _| !["selector", "dataSource", "dataSourceRef"].contains(&field.as_str()));
+    }
+    manifest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn claim_keeps_its_release_and_its_settings_and_a_copy_only_its_kind_of_volume() {
+        let own = json!({"meta.helm.sh/release-name": "db", "backup.barque/schedule": "never", REPLICAS: "1"});
+        let mut annotations = own.clone();
+        for key in ["pv.kubernetes.io/bind-completed", "volume.kubernetes.io/selected-node", MOVE_TO, RESTORE] {
+            annotations[key] = json!("yes");
+        }
+        let labels = json!({"app.kubernetes.io/managed-by": "Helm"});
+        let selector = json!({"matchLabels": {"disk": "fast"}});
+        let claim = json!({"metadata": {"name": "data", "uid": "1", "labels": labels, "annotations": annotations},
+            "spec": {"volumeName": "old", "selector": selector, "volumeAttributesClassName": "gold"}});
+        let template = of(&views::from_value(claim).unwrap());
+        assert!(is_complete(&template) && !is_complete(&json!({"metadata": {"labels": labels}})));
+        assert_eq!(template["metadata"], json!({"name": "data", "labels": labels, "annotations": own}));
+        assert_eq!(template["spec"], json!({"selector": selector, "volumeAttributesClassName": "gold"}));
+
+        let copy = copy(&template, "old");
+        assert_eq!(copy["metadata"], json!({"name": "old", "annotations": {REPLICAS: "1"}}));
+        assert_eq!(copy["spec"], json!({"volumeAttributesClassName": "gold"}));
+    }
+}
