@@ -55,7 +55,14 @@ fn prune_of_the_next_day_frees_only_the_space_of_expired_backups() {
     shell("rm source/old");
     let second = back_up(Some(first.clone()));
     for (offset, expected) in [("+0", 6), ("+22h", 6), ("+24h", 2)] {
-        run(offset, Operation::Prune { kept: [second.clone()].into(), expired: [first.clone()].into() });
+        run(
+            offset,
+            Operation::Prune {
+                kept: [second.clone()].into(),
+                expired: [first.clone()].into(),
+                started: base::clock::now(),
+            },
+        );
         assert_eq!(stored_mib(), expected, "{offset}");
     }
     run("+24h", Operation::Restore { snapshot: second, target: Some(directory("target")) });

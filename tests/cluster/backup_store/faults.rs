@@ -51,10 +51,7 @@ fn damage_is_found_and_the_next_backup_does_not_depend_on_it() {
             shop.server.request(method, &pack, &["-d", &"x".repeat(2_000)]).unwrap();
         }
         shop.refused(&format!("{command} pvc/data-db-0 -n shop"), "the repository is damaged");
-        if command == "restore" {
-            shop.ok("restore pvc/data-db-0 -n shop --cancel");
-            shop.await_pod("shop", "db-0");
-        }
+        assert_eq!(shop.phase("shop", "db-0"), "Running");
         assert_eq!(shop.finding("store-damaged").as_deref(), Some("info"));
         shop.back_up();
         shop.ok("backup drill pvc/data-db-0 -n shop");

@@ -33,7 +33,7 @@ fn restore_survives_its_command_and_the_leader_and_is_not_done_twice() {
 
     let mut command = shop.cluster.administer_in_background(RESTORE).unwrap();
     until("the plan", || command.log().contains("64.0"));
-    shop.server.proxy.set(Behavior::Hold(&["get ", "claims/", "/data/"]));
+    shop.server.proxy.set(Behavior::Hold(&["get ", "claims/", "/data/", "range:"]));
     shop.kubectl("delete pod data-db-0");
     shop.server.proxy.await_request().unwrap();
     assert_eq!(command.ended().unwrap(), None, "{}", command.log());

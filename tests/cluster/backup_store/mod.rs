@@ -2,8 +2,10 @@
 
 mod access;
 mod chart;
+mod checks;
 mod clocks;
 mod csi;
+mod damage;
 mod driver;
 mod faults;
 mod https;
@@ -17,6 +19,7 @@ mod servers;
 mod setup;
 mod site;
 mod succession;
+mod way_back;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -144,7 +144,7 @@ fn why_prints_the_command_that_restores_the_claims_of_a_lost_node() {
     shop.cluster.signal(node.pid, nix::sys::signal::Signal::SIGKILL).unwrap();
     let advice = until("the advice", || Some(shop.why("statefulset/db")).filter(|text| text.contains(&command)));
     assert!(advice.contains("Claim shop/data-db-0 would get the backup of") && advice.contains("s ago"), "{advice}");
-    shop.server.proxy.set(Behavior::Hold(&["get ", "claims/", "/data/"]));
+    shop.server.proxy.set(Behavior::Hold(&["get ", "claims/", "/data/", "range:"]));
     let mut restore = shop.cluster.administer_in_background(&command).unwrap();
     shop.server.proxy.await_request().unwrap();
     assert!(shop.ok(&format!("{command} --dry-run")).contains(CLAIM));

@@ -108,3 +108,42 @@ fn database_is_restored_with_every_row_and_a_planted_loss_is_found() {
     let outcome = harness::fixture::run(std::process::Command::new(chaos).args(["restore", "--quick"]));
     assert!(outcome.unwrap_or_else(|error| panic!("{error}")).contains("The planted fault was found"));
 }
+
+#[test]
+fn host_path_claim_with_more_files_than_a_usual_volume_has_inodes_is_drilled_and_restored() {
+    require!(harness::engine_answers(), "a Docker engine");
+    require!(s3::is_installed(), "SeaweedFS");
+    let (cluster, server) = start(database());
+    let administer = |line: &str| cluster.administer(line).unwrap_or_else(|error| panic!("{error}"));
+    let host = server.file("host");
+    std::fs::create_dir(&host).expect("a directory");
+    (0..10_000).for_each(|number| std::fs::write(host.join(number.to_string()), "").expect("a file"));
+    let mut claim = super::claim("files", "32Mi");
+    claim["metadata"]["annotations"] = json!({"backup.barque/schedule": "never"});
+    apply(
+        &cluster,
+        &json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "host"}, "spec": {
+            "capacity": {"storage": "32Mi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": host},
+            "claimRef": {"namespace": "default", "name": "files"}}}),
+    );
+    apply(&cluster, &claim);
+    let volumes = json!({"spec": {"template": {"spec": {
+        "volumes": [{"name": "files", "persistentVolumeClaim": {"claimName": "files"}}],
+        "containers": [{"name": "main", "volumeMounts": [{"name": "files", "mountPath": "/files"}]}]}}}});
+    ok(&cluster, &["patch", "statefulset", "db", "-p", &volumes.to_string()]);
+    let has_files = |count: &str| {
+        until(&format!("{count} files"), || {
+            let counted = cluster.kubectl(&["exec", "db-0", "--", "sh", "-c", "busybox ls /files | busybox wc -l"]);
+            counted.is_ok_and(|counted| counted.trim() == count)
+        });
+    };
+    has_files("10000");
+    administer("backup now pvc/files");
+    assert!(!administer("backup drill pvc/files").contains("read only"));
+    inside(&cluster, "echo later > /files/later");
+    let output = administer("restore pvc/files");
+    has_files("10000");
+    assert!(output.contains("barque restore pvc/files -n default --volume host"), "{output}");
+    administer("restore pvc/files --volume host");
+    has_files("10001");
+}

@@ -33,7 +33,9 @@ pub async fn newer_data(connection: &Connection, claim: &ClaimName) -> Option<St
             })?
         }
     };
-    Some(format!("{offer} If its node lacks the space for both volumes, this restore removes the deleted one for good."))
+    Some(format!(
+        "{offer} If its node lacks the space for both volumes, this restore removes the deleted one for good."
+    ))
 }
 
 /// The complete template of a deleted claim. For a record of release 0.4.0, it is taken from the journal, or from the last

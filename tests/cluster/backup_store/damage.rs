@@ -1,0 +1,43 @@
+//! Restores from a damaged repository.
+
+use std::fs;
+
+use harness::s3;
+use testkit::require;
+
+use super::{CLAIM, NEEDS, Shop};
+
+const RESTORE: &str = "restore pvc/data-db-0 -n shop";
+
+#[test]
+fn damaged_file_is_named_and_the_others_are_restored_on_request() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::start(1, 1);
+    let store = shop.server.file("store");
+    fs::create_dir(&store).unwrap();
+    shop.kubectl("annotate pvc data-db-0 backup.barque/schedule=never");
+    shop.ok(&format!("backup enable {} --recovery-file {}", store.display(), shop.server.file("key").display()));
+    let shell =
+        |script: String| harness::fixture::run(std::process::Command::new("sh").args(["-ec", &script])).unwrap();
+    shell(format!("head -c 2M /dev/urandom > {}/video", shop.volume("shop", CLAIM).display()));
+    shop.back_up();
+    shop.write("second");
+    shop.back_up();
+    let pack = format!("$(find {}/claims -size +1000k)", store.display());
+    shell(format!("head -c 16 /dev/zero | dd of={pack} bs=1 seek=1000000 conv=notrunc status=none"));
+    shop.write("unsaved");
+
+    let pod = || shop.kubectl("get pod db-0 -o jsonpath={.metadata.uid},{.metadata.deletionTimestamp}");
+    let before = pod();
+    let advice = "lacks video. `barque restore --skip-damaged`";
+    shop.refused("backup drill pvc/data-db-0 -n shop", advice);
+    shop.refused(RESTORE, advice);
+    assert_eq!(pod(), before);
+
+    let output = shop.ok(&format!("{RESTORE} --skip-damaged"));
+    assert!(output.contains("damaged in the store:\n  video\n"), "{output}");
+    shop.await_pod("shop", "db-0");
+    assert_eq!(shop.read("shop", CLAIM), "second");
+    assert!(!shop.volume("shop", CLAIM).join("video").exists());
+    assert_eq!(shop.subject(CLAIM)["skipped"]["names"][0], "video");
+}
