@@ -55,7 +55,7 @@ pub struct Report {
     /// The fault of its disk. Release 0.4.0 sends none of the fields from here on, and its masters drop them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_fault: Option<DiskFault>,
-    /// The peer to which its connection has stalled or broken repeatedly since the two were last in sync.
+    /// The peer to which its connection has stalled or broken repeatedly, and has not lasted since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub broken_link: Option<String>,
     /// Whether DRBD has refused its last connection.

@@ -10,6 +10,8 @@ use crate::drbd::Connection;
 /// The pause before the next pairing, after the first failure. It triples with each further one.
 const BACKOFF_MIN: Duration = Duration::from_secs(15);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// A connection that has lasted this long shows that the link works again. DRBD gives up a stalled one after 30 s.
+const PROVEN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum State {
@@ -32,6 +34,7 @@ pub struct Link {
     has_stalled: bool,
     was_refused: bool,
     next_pairing: Option<Duration>,
+    established_at: Duration,
 }
 
 impl Link {
@@ -63,6 +66,7 @@ impl Link {
         match (self.state, connection) {
             (State::Closed | State::Waiting, Connection::Connected) => {
                 self.state = State::Established;
+                self.established_at = now;
                 self.was_refused = false;
             }
             (State::Waiting, Connection::StandAlone) => {
@@ -76,7 +80,7 @@ impl Link {
                 }
             }
             (State::Lost, Connection::StandAlone) => self.state = State::Closed,
-            (State::Established, Connection::Connected) if is_in_sync => {
+            (State::Established, Connection::Connected) if is_in_sync || now >= self.established_at + PROVEN_AFTER => {
                 self.failures = 0;
                 self.has_stalled = false;
                 self.next_pairing = None;
@@ -130,8 +134,10 @@ mod tests {
             assert_eq!(link.broken_peer().is_some(), seconds > 15);
         }
         established(&mut link, false, now);
-        link.observe(Connection::Connected, true, now);
-        assert_eq!(link.broken_peer(), None);
+        link.observe(Connection::Connected, false, now + PROVEN_AFTER / 2);
+        assert!(link.broken_peer().is_some());
+        link.observe(Connection::Connected, false, now + PROVEN_AFTER);
+        assert_eq!(link.broken_peer(), None, "a long synchronization is no failure");
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub struct Replication {
     pub record: Record,
     /// The last report of each replica, by node.
     pub reports: BTreeMap<String, Report>,
-    /// Since when the secondary lacks writes; `None` if it is in sync, or its present image never was.
+    /// Since when the secondary lacks writes; `None` if it is in sync, or never was.
     pub stale_since: Option<i64>,
     /// Since when the secondary, or the link to it, has been failing.
     pub failing_since: Option<i64>,
@@ -107,11 +107,17 @@ impl Replication {
         }
         let is_member = next.record.phase != Phase::Retired && next.record.replica(node).is_some();
         if let Some(report) = message.report.as_ref().filter(|_| is_member) {
-            if node == next.record.secondary.node && report.was_never_complete() {
+            let is_secondary = node == next.record.secondary.node;
+            // An agent of release 0.4.0 does not remember that it has replaced its image.
+            if is_secondary && report.is_incomplete.is_none() && report.was_never_complete() {
                 next.stale_since = None;
             }
-            next.reports.insert(node.to_owned(), report.clone());
-            next.failing_since = next.is_secondary_failing().then(|| next.failing_since.unwrap_or(now));
+            let before = next.reports.insert(node.to_owned(), report.clone());
+            // Masters of release 0.4.0 judge the secondary differently. The primary's repeated reports must not undo that,
+            // because each change makes both nodes report again.
+            if is_secondary || before.as_ref() != Some(report) {
+                next.failing_since = next.is_secondary_failing().then(|| next.failing_since.unwrap_or(now));
+            }
         }
         Some(next).filter(|next| Some(next) != stored)
     }

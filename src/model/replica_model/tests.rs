@@ -42,6 +42,7 @@ fn copy_that_was_created_again_was_never_complete() {
         (vec![missing, intact()], true),
         (vec![unopened, of_old_agent(true)], true),
         (vec![Report { is_incomplete: Some(true), ..intact() }], false),
+        (vec![Report { is_incomplete: Some(true), ..intact() }, intact()], true),
         (vec![of_old_agent(false), of_old_agent(true)], false),
     ] {
         let mut replication = fenced();

@@ -55,7 +55,7 @@ impl DiskActivity {
     }
 
     /// Reads a block device's `stat` file, which the kernel's `Documentation/block/stat.rst` describes.
-    fn parse(stat: &str) -> Self {
+    pub fn parse(stat: &str) -> Self {
         const READS: usize = 0;
         const WRITES: usize = 4;
         const IN_FLIGHT: usize = 8;

@@ -23,8 +23,7 @@ def resets(node: Machine) -> int:
 
 
 def different_kib(node: Machine) -> int:
-    (kib,) = re.findall(r" oos:(\d+)", node.out("cat /proc/drbd"))
-    return int(kib)
+    return sum(int(kib) for kib in re.findall(r" oos:(\d+)", node.out("cat /proc/drbd")))
 
 
 def test_link_that_drops_large_packets_is_named_and_rarely_stops_writes(lab: Lab) -> None:

@@ -151,8 +151,8 @@ impl Copies {
             Some(since) if replication.was_complete(node) => {
                 format!("The copy on {node} may lack the writes since {since}.")
             }
-            Some(_) => format!("The copy on {node} is missing."),
-            None => format!("The copy on {node} was never completed."),
+            Some(_) if !secondary.report.has_image => format!("The copy on {node} is missing."),
+            _ => format!("The copy on {node} was never completed."),
         });
         let down: Vec<&str> = [primary, secondary].iter().filter(|side| !side.is_up).map(|side| side.node).collect();
         let mut remedy = if down.is_empty() {
@@ -194,7 +194,7 @@ impl Copies {
         } else if is_secondary_current {
             let message = format!("The copies on {first} and {second} are current.{}", last_comparison(replication));
             self.set(Health::InSync, message, "");
-        } else if replication.has_broken_link() {
+        } else if replication.has_broken_link() && !primary.report.cannot_connect {
             let message = format!(
                 "The link between {first} and {second} loses packets or breaks repeatedly. Writes continue on {first} \
                  alone, and pause at each new attempt."

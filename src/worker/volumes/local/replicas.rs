@@ -140,9 +140,18 @@ impl ReplicaFiles {
 
     /// Removes the metadata. Unless it is kept, the image goes to the deleted volumes, where `barque volume recover` finds it.
     pub async fn delete(&self, keeps_image: bool) -> Result<(), String> {
+        self.remove(keeps_image, self.replaced_image()).await
+    }
+
+    /// As [`Self::delete`], under a name that no command restores.
+    pub async fn discard(&self) -> Result<(), String> {
+        self.remove(false, image::path(&self.folder().join(deleted::FOLDER), &format!("{}-copy", self.name))).await
+    }
+
+    /// Removes the metadata, and moves the image to `deleted` unless it is kept.
+    async fn remove(&self, keeps_image: bool, deleted: PathBuf) -> Result<(), String> {
         let _guard = self.volumes.lock(&self.name).lock_owned().await;
         let ([image, metadata], folder) = (self.paths(), self.folder().to_owned());
-        let deleted = self.replaced_image();
         let removed = blocking(move || {
             if !keeps_image && image.exists() {
                 fs::create_dir_all(folder.join(deleted::FOLDER))?;

@@ -20,38 +20,38 @@ pub(super) struct Comparer {
 }
 
 impl Comparer {
-    /// Starts a comparison that is due, or saves the result of one that has ended. Returns whether blocks differ: the
-    /// next connection copies those. `of_peer` is the last comparison that the other node has completed.
+    /// Starts a comparison that is due, or saves the result of one that has ended. The primary then connects again, which
+    /// copies the blocks that differ. `of_peer` is the last comparison that the other node has completed.
     pub async fn advance(
         &mut self,
         replica: &mut Replica,
         record: &Record,
         of_peer: Option<Comparison>,
-    ) -> Result<bool, String> {
+    ) -> Result<(), String> {
         let context = replica.context.clone();
         let _turn = context.starting_comparison.lock().await;
         let devices = drbd::devices()?;
         let running = self.running.take();
         let (Phase::InSync(pairing), Some(own)) = (record.phase, devices.get(&replica.device.minor.into())) else {
-            return Ok(false);
+            return Ok(());
         };
         let are_current = own.status.disk == DiskState::UpToDate && own.status.peer_disk == Some(DiskState::UpToDate);
         if own.status.connection != Connection::Connected || !are_current {
-            return Ok(false);
+            return Ok(());
         }
         let now = base::clock::now().as_second();
         if own.is_comparing {
             self.running = Some(pairing);
-            return Ok(false);
+            return Ok(());
         }
         if running == Some(pairing) {
             let comparison = Comparison { ended: now, differing_kib: own.differing_kib };
             tracing::info!(volume = replica.files.name, comparison.differing_kib, "compared the copies of a volume");
             replica.save(|saved| saved.comparison = Some(comparison)).await?;
-            return Ok(comparison.differing_kib > 0);
+            return Ok(());
         }
         let Some(first_in_sync) = replica.saved.first_in_sync else {
-            return replica.save(|saved| saved.first_in_sync = Some(now)).await.map(|()| false);
+            return replica.save(|saved| saved.first_in_sync = Some(now)).await;
         };
         let ends = [replica.saved.comparison, of_peer].into_iter().flatten().map(|comparison| comparison.ended);
         let is_node_busy = devices.values().any(|device| device.is_comparing || device.percent.is_some());
@@ -60,7 +60,7 @@ impl Comparer {
             replica.device.compare(replica.connected_addresses()?).await?;
             self.running = Some(pairing);
         }
-        Ok(false)
+        Ok(())
     }
 }
 

@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use base::blocking;
 use replica_model::api::PORTS;
 use replica_model::drbd::{Connection, DiskState, Status};
 use replica_model::{Action, LocalState, Phase, Record, Request, Version};
+use rustix::fs::{major, minor};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -96,6 +98,7 @@ impl Replica {
 
     pub fn watchdog(&self) -> Watchdog {
         let [image, _] = self.files.paths();
+        let disk = self.device.lock.metadata().map_or(0, |found| found.dev());
         Watchdog {
             context: self.context.clone(),
             users: self.users.clone(),
@@ -103,6 +106,7 @@ impl Replica {
             volume: self.saved.volume.clone(),
             device: self.device.path(),
             image,
+            disk_stat: PathBuf::from(format!("/sys/dev/block/{}:{}/stat", major(disk), minor(disk))),
         }
     }
 
@@ -182,6 +186,10 @@ impl Replica {
         if self.saved.is_incomplete && device.is_some_and(|device| device.disk > DiskState::Inconsistent) {
             self.save_or_remember(|it| it.is_incomplete = false).await;
         }
+        let is_current = record.primary.node == self.context.node || record.has_current_secondary();
+        if self.saved.was_never_current && is_current && device.is_some() {
+            self.save_or_remember(|it| it.was_never_current = false).await;
+        }
         let pairing = self.saved.connection.map(|(pairing, _)| pairing);
         // Only these decisions depend on the UUIDs, which take a process to read.
         if let Some(device) = device.as_mut().filter(|it| !it.is_primary && it.disk != DiskState::Diskless)
@@ -226,12 +234,12 @@ impl Replica {
             Action::Create => {
                 self.save(|it| it.is_incomplete = true).await?;
                 self.files.create(self.saved.bytes).await?;
-                self.save(|it| it.stamps = None).await
+                self.save(|it| (it.stamps, it.was_never_current) = (None, true)).await
             }
-            Action::Delete => self.files.delete(false).await,
+            Action::Delete => self.delete().await,
             Action::SetAside => {
                 self.detach(false).await?;
-                self.files.delete(false).await
+                self.delete().await
             }
             Action::Attach => {
                 let stamps = self.files.stamps()?;
@@ -289,6 +297,11 @@ impl Replica {
     pub fn connected_addresses(&self) -> Result<[SocketAddr; 2], String> {
         let (_, addresses) = self.saved.connection.ok_or("another program has connected its device")?;
         Ok(addresses)
+    }
+
+    /// An image that has no writes of its own must not take the place of one that `barque volume recover` can bring back.
+    async fn delete(&self) -> Result<(), String> {
+        if self.saved.was_never_current { self.files.discard().await } else { self.files.delete(false).await }
     }
 
     async fn end_attachment(&mut self) {

@@ -54,6 +54,8 @@ pub(super) struct Saved {
     pub connected_attachments: Option<Attachments>,
     /// Whether the image was created empty, and no synchronization has completed it.
     pub is_incomplete: bool,
+    /// Whether the image was created empty, and no record has counted it as current.
+    pub was_never_current: bool,
     /// When it was first a current secondary, in Unix seconds. The first comparison is due one interval later.
     pub first_in_sync: Option<i64>,
     /// The last comparison that it has completed.

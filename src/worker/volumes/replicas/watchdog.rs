@@ -22,6 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const STALLED_CHECKS: u32 = 5;
 /// After this many, the disk is given up. That is longer than the kernel's timeout of 30 s for one disk command.
 const HUNG_CHECKS: u32 = 20;
+/// The same while the disk completes the requests of others, such as a neighbor's large write-back.
+const STARVED_CHECKS: u32 = 150;
 
 /// What a watchdog and its worker know of each other. Only a change of `stall` or `deposed_by` wakes the worker.
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,6 +45,8 @@ pub(super) struct Watchdog {
     /// The path of the DRBD device.
     pub device: String,
     pub image: PathBuf,
+    /// The `stat` file of the block device under the image. btrfs and ZFS have none.
+    pub disk_stat: PathBuf,
 }
 
 impl Watchdog {
@@ -51,7 +55,8 @@ impl Watchdog {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let saves = self.disk.borrow().saves;
-            let stall = progress.check(drbd::disk_activity(&self.device).plus(saves));
+            let of_disk = DiskActivity::parse(&std::fs::read_to_string(&self.disk_stat).unwrap_or_default());
+            let stall = progress.check(drbd::disk_activity(&self.device).plus(saves), of_disk.completed);
             if self.disk.send_if_modified(|disk| std::mem::replace(&mut disk.stall, stall) != stall) {
                 tracing::warn!(volume = self.volume, ?stall, "the disk of a replica has stalled or recovered");
             }
@@ -92,10 +97,16 @@ pub(super) fn describe_stall(stall: DiskFault, image: &std::path::Path, report: 
 struct Progress {
     last: DiskActivity,
     checks_without_progress: u32,
+    last_of_disk: u64,
+    /// The checks in which the whole disk has completed nothing.
+    quiet_checks: u32,
 }
 
 impl Progress {
-    fn check(&mut self, activity: DiskActivity) -> Option<DiskFault> {
+    /// `activity` is the replica's, and `of_disk` counts everybody's completed requests.
+    fn check(&mut self, activity: DiskActivity, of_disk: u64) -> Option<DiskFault> {
+        let is_quiet = std::mem::replace(&mut self.last_of_disk, of_disk) == of_disk;
+        self.quiet_checks = if is_quiet { self.quiet_checks.saturating_add(1) } else { 0 };
         let last = std::mem::replace(&mut self.last, activity);
         if last.is_busy && activity == last {
             self.checks_without_progress = self.checks_without_progress.saturating_add(1);
@@ -103,7 +114,8 @@ impl Progress {
             self.checks_without_progress = 0;
         }
         match self.checks_without_progress {
-            HUNG_CHECKS.. => Some(DiskFault::Hung),
+            STARVED_CHECKS.. => Some(DiskFault::Hung),
+            HUNG_CHECKS.. if self.quiet_checks >= HUNG_CHECKS => Some(DiskFault::Hung),
             STALLED_CHECKS.. => Some(DiskFault::Stalled),
             _ => None,
         }
@@ -118,7 +130,7 @@ mod tests {
     fn worst(checks_per_request: u64, is_busy: bool) -> Option<DiskFault> {
         let mut progress = Progress::default();
         let results =
-            (0..150).map(|check| progress.check(DiskActivity { completed: check / checks_per_request, is_busy }));
+            (0..150).map(|check| progress.check(DiskActivity { completed: check / checks_per_request, is_busy }, 0));
         results.max_by_key(|result| (*result == Some(DiskFault::Hung), result.is_some())).flatten()
     }
 
@@ -128,5 +140,13 @@ mod tests {
         assert_eq!(worst(2, true), None, "4 s a request");
         assert_eq!(worst(15, true), Some(DiskFault::Stalled), "30 s a request");
         assert_eq!(worst(u64::MAX, true), Some(DiskFault::Hung));
+    }
+
+    #[test]
+    fn disk_that_serves_others_gets_more_time() {
+        let mut progress = Progress::default();
+        let waiting = DiskActivity { completed: 0, is_busy: true };
+        let first_hung = (0..1000).find(|check| progress.check(waiting, u64::from(*check)) == Some(DiskFault::Hung));
+        assert_eq!(first_hung, Some(STARVED_CHECKS));
     }
 }

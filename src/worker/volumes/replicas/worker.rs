@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use placement::claims::replicas;
-use replica_model::api::{DiskFault, Message, Report};
+use replica_model::api::{Comparison, DiskFault, Message, Report};
 use replica_model::drbd::{Connection, DiskState};
 use replica_model::{
     Action, Attachments, Link, LocalState, Phase, REBUILD_AFTER, Record, Request, Version, decide, has_lost_data,
@@ -94,6 +94,8 @@ struct Memory {
     comparer: Comparer,
     /// Whether a comparison has found differences, which only a new connection copies.
     has_differences: bool,
+    /// The peer's last comparison for which that was checked.
+    checked_comparison: Option<Comparison>,
     /// Whether the device of a retired primary is being removed.
     is_released: bool,
     /// Among how many devices its rate is shared.
@@ -162,6 +164,7 @@ impl Worker {
         self.memory.failure = Some((error.chars().take(FAILURE_CHARS_MAX).collect(), since));
         let mut report = self.memory.report.take().unwrap_or_default();
         report.failure = self.lasting_failure();
+        report.is_incomplete = Some(self.replica.saved.is_incomplete);
         self.describe_disk(&mut report);
         self.memory.report = Some(report);
         if since.elapsed() > PATIENCE { CHECK_INTERVAL } else { RETRY }
@@ -345,7 +348,6 @@ impl Worker {
         if action == Action::Disconnect {
             self.memory.link.note_disconnect();
             self.memory.connecting_attachments = None;
-            self.memory.has_differences = false;
         }
         // A fence that its node cannot save would suspend the writes for good, and make the other copy stale.
         if matches!(action, Action::Request(Request::Fence | Request::TakeOver | Request::Ready | Request::Pair)) {
@@ -386,10 +388,7 @@ impl Worker {
             if record.secondary.node == self.replica.context.node {
                 self.share_rate(hint).await?;
                 let of_peer = self.memory.peer.comparison;
-                if Box::pin(self.memory.comparer.advance(&mut self.replica, record, of_peer)).await? {
-                    self.memory.has_differences = true;
-                    return Ok(Next::Wait(Duration::ZERO));
-                }
+                Box::pin(self.memory.comparer.advance(&mut self.replica, record, of_peer)).await?;
             }
             self.memory.is_disk_detached = false;
             is_settled &= status.connection != Connection::Connecting && !local.avoids_peer && !self.is_silent(hint);
@@ -424,17 +423,26 @@ impl Worker {
             && self.replica.is_too_small()
     }
 
-    /// Whether the device has to disconnect: to grow, for other addresses as after encryption was turned on, or to copy the
+    /// Whether the primary has to disconnect: to grow, for other addresses as after encryption was turned on, or to copy the
     /// blocks that a comparison has found to differ.
     fn needs_new_connection(&self, local: &LocalState) -> bool {
         let has_moved =
             self.addresses().zip(self.replica.saved.connection).is_some_and(|(wanted, (_, used))| wanted != used);
-        match local.device {
-            Some(device) if device.connection == Connection::StandAlone => false,
-            Some(device) if device.is_primary => has_moved || self.may_grow(),
-            Some(_) => self.memory.has_differences,
-            None => false,
+        local.device.is_some_and(|device| device.is_primary && device.connection != Connection::StandAlone)
+            && (has_moved || self.may_grow() || self.memory.has_differences)
+    }
+
+    /// Notes whether the peer's newest comparison has left differences. Called only after an answer of the masters, because
+    /// a primary that disconnects has to reach them before its writes continue.
+    fn note_differences(&mut self) {
+        if self.memory.checked_comparison == self.memory.peer.comparison {
+            return;
         }
+        self.memory.checked_comparison = self.memory.peer.comparison;
+        let listed = drbd::devices().unwrap_or_default().remove(&self.replica.device.minor.into());
+        self.memory.has_differences = listed.is_some_and(|listed| {
+            listed.status.is_primary && listed.status.peer_disk == Some(DiskState::UpToDate) && listed.differing_kib > 0
+        });
     }
 
     fn update_report(&mut self, record: &Record, local: &LocalState, hint: &Hint) {
@@ -449,6 +457,7 @@ impl Worker {
         };
         let loss = loss.filter(|_| is_primary).map(|loss| format!("{} or its metadata {loss}", image.display()));
         let is_connected = local.device.is_some_and(|device| device.connection == Connection::Connected);
+        self.memory.has_differences &= is_connected;
         self.memory.attempts.take_if(|_| is_connected);
         let is_refused = self.memory.attempts.is_some_and(|(count, _)| count > 2);
         let mut report = Report {
@@ -536,6 +545,8 @@ impl Worker {
             let (phase, primary) = saved.record.as_ref().map(|it| (it.phase, &it.primary.node)).unzip();
             tracing::info!(volume = saved.volume, ?request, ?phase, primary, "saved the record of a replica");
         }
-        Ok(is_asked || saved.sequence != sequence || (self.addresses(), self.may_grow()) != before)
+        let has_changed = is_asked || saved.sequence != sequence || (self.addresses(), self.may_grow()) != before;
+        self.note_differences();
+        Ok(has_changed || self.memory.has_differences)
     }
 }
