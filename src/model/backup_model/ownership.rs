@@ -11,6 +11,10 @@ pub struct Owner {
     pub cluster: String,
     /// The id of the store's key.
     pub key: String,
+    /// Whether the cluster replaces the former owner, by a site restore or `--take-over`. A master that was restored from
+    /// a file takes only the store: it may be a trial beside a healthy cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces: bool,
 }
 
 /// How a cluster relates to a store's owner.
@@ -50,7 +54,8 @@ impl Owner {
     /// Not every lost store has a successor: the store may have been emptied and reused or rolled back, or the cluster
     /// may have been restored from a file that is older than the last change of owner. Such a cluster must keep serving.
     pub fn is_successor_of(&self, cluster: &str, known: &Owner) -> bool {
-        known.cluster == cluster && self.cluster != cluster && self.key == known.key && self.number > known.number
+        let is_later_owner = self.cluster != cluster && self.key == known.key && self.number > known.number;
+        self.replaces && known.cluster == cluster && is_later_owner
     }
 
     /// The relation of `cluster`, whose state has the store's key id and the last owner number that it knows.
@@ -68,7 +73,15 @@ mod tests {
     use super::*;
 
     fn owner(number: u64, cluster: &str, key: &str) -> Owner {
-        Owner { number, cluster: cluster.into(), key: key.into() }
+        Owner { number, cluster: cluster.into(), key: key.into(), replaces: true }
+    }
+
+    #[test]
+    fn owner_without_the_mark_is_no_successor() {
+        let text = r#"{"number":3,"cluster":"c.lab","key":"k"}"#;
+        let unmarked: Owner = serde_json::from_str(text).unwrap();
+        assert!(!unmarked.is_successor_of("c.own", &owner(2, "c.own", "k")));
+        assert_eq!(serde_json::to_string(&unmarked).unwrap(), text);
     }
 
     #[test]

@@ -74,13 +74,13 @@ impl Location {
         })
     }
 
-    /// Uses the region of a credentials file, unless the endpoint's name has one that ends with a number, as those of AWS
-    /// do: the default region of a profile need not be that of the bucket.
+    /// Uses the region of a credentials file, unless the endpoint's name has one: the default region of a profile
+    /// need not be that of the bucket.
     pub fn suggest_region(&mut self, suggested: String) {
         let Self::S3 { endpoint, region, .. } = self else { return };
         let url = Url::parse(endpoint).ok();
         let named = url.as_ref().and_then(region_in_name);
-        if !named.is_some_and(|name| name.ends_with(|last: char| last.is_ascii_digit())) {
+        if !named.is_some_and(looks_like_region) {
             *region = suggested;
         }
     }
@@ -92,6 +92,13 @@ fn region_in_name(endpoint: &Url) -> Option<&str> {
         ["s3", region, _, _] if region.contains('-') => Some(region),
         _ => None,
     }
+}
+
+/// Whether a part of a host name is like `eu-central-1`, `fr-par` or `us-east`, and unlike `my-company`.
+fn looks_like_region(name: &str) -> bool {
+    let has_direction = ["north", "south", "east", "west", "central"].iter().any(|direction| name.contains(direction));
+    let is_abbreviated = name.split('-').all(|part| part.len() <= 3);
+    has_direction || is_abbreviated || name.ends_with(|last: char| last.is_ascii_digit())
 }
 
 impl fmt::Display for Location {
@@ -233,6 +240,9 @@ pub struct Settings {
     pub conditional_writes: bool,
     /// The number of the last owner file that this cluster, or the one that it was restored from, has written.
     pub ownership: u64,
+    /// Whether a site restore has yet to take the store over, with an owner file that makes the old site withdraw.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_owner: bool,
     /// The cluster that has taken the store over.
     pub superseded_by: Option<String>,
     /// Why this cluster announces no floating addresses.

@@ -198,6 +198,10 @@ fn region_of_the_credentials_file_is_used_unless_the_endpoint_has_one() {
         ("http://h", "[a]\nregion = a\n[b]\nregion = b", None),
         ("http://h", "region =", None),
         ("https://s3.eu-central-1.amazonaws.com", "region = us-east-1", Some("eu-central-1")),
+        ("https://s3.fr-par.scw.cloud", "region = us-east-1", Some("fr-par")),
+        ("https://s3.eu-west.example.com", "region = us-east-1", Some("eu-west")),
+        ("https://s3.example.com", "region = garage", Some("garage")),
+        ("http://127.0.0.1:3900", "region = garage", Some("garage")),
     ] {
         let mut location = Location::parse("s3://b", Some(endpoint), None).unwrap();
         if let Some(region) = crate::credentials::region(file) {

@@ -47,7 +47,9 @@ pub(super) async fn configure(service: &Service, wanted: Configuration) -> Resul
     let conditional_writes = bucket.probe().await.map_err(store_error)?;
     let owner = match owner {
         Some(owner) if relation(&owner) == Ownership::Own => owner,
-        owner => owners::succeed(&*bucket, owner.map_or(0, |it| it.number), cluster, &id).await.map_err(store_error)?,
+        owner => owners::succeed(&*bucket, owner.map_or(0, |it| it.number), cluster, &id, wanted.take_over)
+            .await
+            .map_err(store_error)?,
     };
     if relation(&owner) != Ownership::Own {
         return Err(owned_by_copy(&owner));
@@ -60,6 +62,7 @@ pub(super) async fn configure(service: &Service, wanted: Configuration) -> Resul
         enabled: same.is_some_and(|known| known.enabled),
         conditional_writes,
         ownership: owner.number,
+        replaces_owner: false,
         superseded_by: None,
         withdrawal: if wanted.take_over { None } else { backups::withdrawal(&state) },
         policy: wanted.policy,

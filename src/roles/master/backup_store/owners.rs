@@ -36,8 +36,15 @@ pub(super) async fn numbered(bucket: &dyn Bucket, number: u64) -> Result<Owner, 
 }
 
 /// Succeeds the owner with this number, and returns the new owner: another cluster if that was faster.
-pub(super) async fn succeed(bucket: &dyn Bucket, number: u64, cluster: &str, key: &str) -> Result<Owner, Error> {
-    let own = Owner { number: number + 1, cluster: cluster.to_owned(), key: key.to_owned() };
+/// See [`Owner::replaces`] for `replaces`.
+pub(super) async fn succeed(
+    bucket: &dyn Bucket,
+    number: u64,
+    cluster: &str,
+    key: &str,
+    replaces: bool,
+) -> Result<Owner, Error> {
+    let own = Owner { number: number + 1, cluster: cluster.to_owned(), key: key.to_owned(), replaces };
     let path = format!("{OWNERS}{}", own.number);
     bucket.create(&path, serde_json::json!(own).to_string().into()).await?;
     let found = read(bucket).await?.filter(|owner| owner.number >= own.number);

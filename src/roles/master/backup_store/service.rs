@@ -171,7 +171,8 @@ impl Service {
         let data_dir = self.scratch.parent().unwrap_or(&self.scratch);
         self.is_on_own_disk.store(bucket.shares_disk_with(data_dir).await.unwrap_or(false), Ordering::Relaxed);
         if owner.ownership(&self.cluster, id, *ownership) == Ownership::Inherited {
-            owner = owners::succeed(&*bucket, owner.number, &self.cluster, id).await.map_err(store_error)?;
+            let replaces = opened.settings.replaces_owner;
+            owner = owners::succeed(&*bucket, owner.number, &self.cluster, id, replaces).await.map_err(store_error)?;
         }
         let is_own = owner.ownership(&self.cluster, id, *ownership) == Ownership::Own;
         let withdraws = !is_own && self.must_withdraw(opened, &*bucket, &owner).await?;
@@ -184,7 +185,10 @@ impl Service {
         let note = |now: &mut Opened| {
             match is_own {
                 _ if now.settings != opened.settings => {}
-                true => now.settings.ownership = owner.number,
+                true => {
+                    now.settings.ownership = owner.number;
+                    now.settings.replaces_owner = false;
+                }
                 false => {
                     now.settings.superseded_by = Some(owner.cluster.clone());
                     if withdraws {
@@ -200,16 +204,25 @@ impl Service {
         if is_own { Ok(()) } else { Err(refused(format!("cluster {} has taken the store over", owner.cluster))) }
     }
 
-    /// Whether the store's owner is this cluster's successor, and that is news: after `barque site resume` it is not.
+    /// Whether an owner of the store is this cluster's successor, and that is news: after `barque site resume` it is not.
     async fn must_withdraw(&self, opened: &Opened, bucket: &dyn Bucket, owner: &Owner) -> Result<bool, Status> {
         if opened.settings.superseded_by.is_some() || opened.state.level() < state::level::SITE_SUCCESSION {
             return Ok(false);
         }
-        match owners::numbered(bucket, opened.settings.ownership).await {
-            Ok(known) => Ok(owner.is_successor_of(&self.cluster, &known)),
-            Err(bucket::Error::NotFound(_)) => Ok(false),
-            Err(error) => Err(store_error(error)),
+        let known = match owners::numbered(bucket, opened.settings.ownership).await {
+            Ok(known) => known,
+            Err(bucket::Error::NotFound(_)) => return Ok(false),
+            Err(error) => return Err(store_error(error)),
+        };
+        // A successor that has rebuilt its masters since has written further owner files, which lack the mark.
+        for number in (known.number + 1..=owner.number).rev() {
+            match owners::numbered(bucket, number).await {
+                Ok(later) if later.is_successor_of(&self.cluster, &known) => return Ok(true),
+                Ok(_) | Err(bucket::Error::NotFound(_)) => {}
+                Err(error) => return Err(store_error(error)),
+            }
         }
+        Ok(false)
     }
 }
 

@@ -80,6 +80,7 @@ impl Site {
                 sealed,
                 enabled: !request.rehearsal,
                 ownership: if request.rehearsal { 0 } else { ownership },
+                replaces_owner: !request.rehearsal,
                 superseded_by: None,
                 withdrawal: request.rehearsal.then_some(Withdrawal::Rehearsal),
                 ..registry::backups::settings(catalog).unwrap_or_default()
