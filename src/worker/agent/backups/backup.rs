@@ -46,8 +46,12 @@ impl Group<'_> {
         let Some(first) = runs.first() else { return Ok(Vec::new()) };
         let mut hooks = Hooks::default();
         let mut claims = Vec::new();
-        for work in runs {
-            claims.push(Claim::find(work, &mut hooks).await?);
+        let mut not_found = Vec::new();
+        for (position, work) in runs.iter().enumerate() {
+            match Claim::find(work, &mut hooks).await {
+                Ok(claim) => claims.push(claim),
+                Err(reason) => not_found.push((position, reason)),
+            }
         }
         // Before the pre hooks, whose locks could block them.
         for claim in &mut claims {
@@ -57,6 +61,7 @@ impl Group<'_> {
         }
         let mut time = Timestamp::default();
         if claims.iter().any(|claim| claim.result.is_none()) {
+            self.turn.take_place().await;
             self.turn.wait_for_hook(self.runner.run_pre(&hooks)).await?;
             let freezing: Vec<_> = claims.iter_mut().map(Claim::freeze).collect();
             futures::future::join_all(freezing).await;
@@ -66,21 +71,31 @@ impl Group<'_> {
                 reason = first.scratch.until_disk_full(), if has_snapshots => return Err(reason.into()),
             };
         }
-        Ok(claims.into_iter().map(|claim| claim.outcome(time, self.runner.has_unchecked_pipe())).collect())
+        let mut results: Vec<_> =
+            claims.into_iter().map(|claim| claim.outcome(time, self.runner.has_unchecked_pipe())).collect();
+        for (position, reason) in not_found {
+            results.insert(position, Err(JobError::from(reason)));
+        }
+        Ok(results)
     }
 
     /// Reads the live volumes, runs the post hooks, and reads the snapshots. Returns the time of the backups.
     async fn read(&self, claims: &mut [Claim<'_>], assigned: Option<Timestamp>) -> Result<Timestamp, JobError> {
         for claim in claims.iter_mut() {
             if !claim.has_snapshot {
-                claim.read(self.turn).await;
+                // The pre hooks may have locked a database, which must not wait for other runs.
+                self.turn.take_free_place();
+                claim.read().await;
             }
         }
         // The master read its clock after the node had asked, so this is not before the present.
         let time = assigned.and_then(|assigned| assigned.checked_add(self.asked.elapsed()).ok());
         self.turn.wait_for_hook(self.runner.run_post()).await?;
         for claim in claims {
-            claim.read(self.turn).await;
+            if claim.result.is_none() {
+                self.turn.take_place().await;
+                claim.read().await;
+            }
         }
         Ok(time.unwrap_or_default())
     }
@@ -117,9 +132,8 @@ impl<'a> Claim<'a> {
         }
     }
 
-    async fn read(&mut self, turn: &Turn<'_>) {
+    async fn read(&mut self) {
         if self.result.is_none() {
-            turn.take_place().await;
             self.result = Some(Box::pin(self.upload()).await);
         }
     }

@@ -1,6 +1,7 @@
 //! Limits the runs that work at once, without letting a hook keep other runs waiting.
 //!
 //! A run needs a place to read or write data. It gives its place up when a hook is slow, and takes one again afterwards.
+//! Between its pre and post hooks, a backup may have locked a database, so it reads without a place if none is free.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,8 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The places of a node. The run in each takes up to 300 MB.
 pub(super) struct Places {
     regular: Arc<Semaphore>,
-    /// One more, for restores and for runs that return from a slow hook: pods wait for the first, and the second may have
-    /// locked a database.
+    /// One more, only for restores, because pods wait for them.
     reserve: Arc<Semaphore>,
     /// The locks of the namespaces in which hooks are running.
     namespaces: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
@@ -59,6 +59,7 @@ impl<'a> Turn<'a> {
         Self { places, place: Mutex::default(), may_use_reserve: false.into(), awaits_hook: false.into() }
     }
 
+    /// Marks the run as a restore.
     pub fn allow_reserve(&self) {
         self.may_use_reserve.store(true, Relaxed);
     }
@@ -81,6 +82,14 @@ impl<'a> Turn<'a> {
         *locked(&self.place) = permit.ok();
     }
 
+    /// Takes a place if the group has none and one is free.
+    pub fn take_free_place(&self) {
+        let mut place = locked(&self.place);
+        if place.is_none() {
+            *place = Arc::clone(&self.places.regular).try_acquire_owned().ok();
+        }
+    }
+
     pub fn leave_place(&self) {
         locked(&self.place).take();
     }
@@ -92,7 +101,6 @@ impl<'a> Turn<'a> {
             return result;
         }
         self.leave_place();
-        self.allow_reserve();
         self.awaits_hook.store(true, Relaxed);
         let result = hook.await;
         self.awaits_hook.store(false, Relaxed);
@@ -115,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hung_hooks_leave_their_places_and_at_most_three_runs_work() {
+    async fn hung_hooks_leave_their_places_and_only_a_restore_gets_the_third() {
         let places = Places::new();
         let hung: Vec<Turn<'_>> = (0..5).map(|_| Turn::new(&places)).collect();
         for turn in &hung {
@@ -126,7 +134,14 @@ mod tests {
         }
         let others = [(); 3].map(|()| Turn::new(&places));
         assert_eq!(others.each_ref().map(gets_place), [true, true, false]);
-        assert_eq!([gets_place(&hung[0]), gets_place(&hung[1])], [true, false]);
+        assert!(!gets_place(&hung[0]));
+        hung[0].take_free_place();
+        let restore = Turn::new(&places);
+        restore.allow_reserve();
+        assert!(gets_place(&restore));
+        others[0].leave_place();
+        hung[0].take_free_place();
+        assert!(!gets_place(&others[2]));
     }
 
     #[tokio::test]
