@@ -16,18 +16,26 @@ const HEIRS_MAX: usize = 32;
 /// The subject whose record has the backups of a claim.
 ///
 /// `own` has the claim's present uid, `volume` is the volume that it is bound to, and `named` are the records of all
-/// claims that have had its name. A claim without backups that has the volume of a deleted one is that claim again.
+/// claims that have had its name. A claim without backups that has the volume of a deleted one is that claim again,
+/// if that volume was provisioned for a claim. A static volume may have been wiped and created again under its name.
 pub fn subject_of(own: Subject, volume: Option<&str>, named: &[Arc<Summary>]) -> Subject {
     if let Some(inherited) = named.iter().find(|one| one.heirs.contains(&own.uid)) {
         return inherited.subject.clone();
     }
     let has_own_history = named.iter().any(|one| one.subject == own && (one.backups > 0 || one.restore.is_some()));
-    if has_own_history || volume.is_none() {
+    if has_own_history || !volume.is_some_and(is_named_after_uid) {
         return own;
     }
     let with_volume = named.iter().filter(|one| one.backups > 0 && one.volume.as_deref() == volume);
     let newest = with_volume.max_by_key(|one| one.last_backup.as_ref().map(|backup| backup.time));
     newest.map_or(own, |one| one.subject.clone())
+}
+
+/// Whether a volume's name is `pvc-` and a uid, which a suffix may follow.
+fn is_named_after_uid(volume: &str) -> bool {
+    let Some(uid) = volume.strip_prefix("pvc-").and_then(|rest| rest.get(..36)) else { return false };
+    uid.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && uid.chars().all(|letter| letter == '-' || letter.is_ascii_hexdigit())
 }
 
 impl Record {

@@ -143,15 +143,20 @@ fn claim_joins_a_group_if_it_has_the_same_schedule_or_is_requested() {
 
 #[test]
 fn only_a_claim_with_the_former_volume_or_an_heir_has_the_backups_of_a_deleted_one() {
-    let mut deleted = Record { volume: Some("old".into()), backups: vec![Backup::default()], ..record("1") };
+    let old = "pvc-0b9c1f6e-52d7-4c3a-9e41-7a8d2f60c5b3";
+    let mut deleted = Record { volume: Some(old.into()), backups: vec![Backup::default()], ..record("1") };
     let owner = |records: &[&Record], volume: &str| {
         let named: Vec<Arc<Summary>> = records.iter().map(|record| Arc::new((*record).clone().into())).collect();
         subject_of(record("2").subject, Some(volume), &named).uid
     };
     let with_backups = Record { backups: vec![Backup::default()], ..record("2") };
-    assert_eq!(owner(&[&deleted, &record("2")], "old"), "1");
+    assert_eq!(owner(&[&deleted, &record("2")], old), "1");
     assert_eq!(owner(&[&deleted], "new"), "2");
-    assert_eq!(owner(&[&deleted, &with_backups], "old"), "2");
+    assert_eq!(owner(&[&deleted, &with_backups], old), "2");
+    for name in ["nfs-1", "pvc-data"] {
+        let with_static_volume = Record { volume: Some(name.into()), ..deleted.clone() };
+        assert_eq!(owner(&[&with_static_volume], name), "2");
+    }
     deleted.pass_to("2");
     deleted.withdraw_tentative_heir();
     assert_eq!(owner(&[&deleted], "new"), "1");
