@@ -10,9 +10,14 @@ pub const UNCHECKED_ADVICE: &str = "a pipe in which only the last program can fa
     `set -o pipefail`, or leave the pipe out. Barque compresses dumps itself";
 
 const SHELLS: [&str; 4] = ["sh", "ash", "dash", "bash"];
+/// The words that a command follows.
+const OPENERS: [&str; 10] = ["if", "elif", "while", "until", "then", "else", "do", "!", "(", "{"];
+/// The words that end a compound command.
+const CLOSERS: [&str; 5] = ["fi", "done", "esac", ")", "}"];
 
 /// Rewrites a command of the form `SHELL -c SCRIPT` so that it fails if a program in one of its pipes fails. Returns
-/// whether the command also has a pipe that this cannot reach, because it passes that to another shell.
+/// whether the command has a pipe that stays unchecked: one that it passes to another shell, or any pipe of a script
+/// whose meaning `pipefail` would change.
 pub(crate) fn check(command: &mut [String]) -> bool {
     let [shell, flags, script, ..] = command else { return has_unchecked_pipe(command) };
     let is_shell = shell.rsplit('/').next().is_some_and(|name| SHELLS.contains(&name));
@@ -21,25 +26,103 @@ pub(crate) fn check(command: &mut [String]) -> bool {
         return has_unchecked_pipe(command);
     }
     let scan = Scan::of(script);
-    let has_inner_pipe = scan.quoted.contains(" | ") && !script.contains("pipefail");
+    let sets_pipefail = script.contains("pipefail");
     if !scan.pipes.is_empty() {
-        *script = if scan.is_compound { with_pipefail(flags, script) } else { with_statuses(script, &scan.pipes) };
+        if !scan.is_compound {
+            *script = with_statuses(script, &scan.pipes);
+        } else if has_pipe_as_condition(&scan.tokens) || has_pipe_that_ends_early(&scan.tokens) {
+            return !sets_pipefail;
+        } else {
+            *script = with_pipefail(flags, script);
+        }
     }
-    has_inner_pipe
+    passes_pipe(&words_of(&scan.tokens)) && !sets_pipefail
 }
 
 /// Whether a command that runs as it is seems to have a pipe, and does not set `pipefail` itself.
 pub(crate) fn has_unchecked_pipe(command: &[String]) -> bool {
-    command.iter().any(|word| word.contains(" | ")) && !command.iter().any(|word| word.contains("pipefail"))
+    let words: Vec<&str> = command.iter().map(String::as_str).collect();
+    passes_pipe(&words) && !words.iter().any(|word| word.contains("pipefail"))
+}
+
+/// Whether an argument seems to be a script with a pipe. Without spaces around it, a pipe counts only after `-c`.
+fn passes_pipe(words: &[&str]) -> bool {
+    let mut follows_flag = false;
+    for word in words {
+        if word.contains(" | ") {
+            return true;
+        }
+        if follows_flag {
+            let scan = Scan::of(word);
+            if !scan.pipes.is_empty() || passes_pipe(&words_of(&scan.tokens)) {
+                return true;
+            }
+        }
+        follows_flag = word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+    }
+    false
+}
+
+/// Whether the status of a pipe decides what runs next: after `if`, `while`, `until` or `!`, or before `||`.
+fn has_pipe_as_condition(tokens: &[Token]) -> bool {
+    let mut is_in_condition = false;
+    let mut is_negated = false;
+    let mut list_has_pipe = false;
+    let mut previous = &Token::End;
+    for token in tokens {
+        let word = token.word().unwrap_or_default();
+        if *previous == Token::End && !CLOSERS.contains(&word) {
+            is_negated = false;
+            list_has_pipe = false;
+        }
+        let begins_command =
+            previous.word().is_none_or(|before| OPENERS.contains(&before) || CLOSERS.contains(&before));
+        match token {
+            Token::Pipe if is_in_condition || is_negated => return true,
+            Token::Pipe => list_has_pipe = true,
+            Token::Or if list_has_pipe => return true,
+            Token::Word(_) if begins_command => match word {
+                "if" | "elif" | "while" | "until" => is_in_condition = true,
+                "then" | "do" => is_in_condition = false,
+                "!" => is_negated = true,
+                _ => {}
+            },
+            _ => {}
+        }
+        previous = token;
+    }
+    false
+}
+
+/// Whether a pipe has `yes`, `head` or `grep -q`, with which SIGPIPE ends a program although all is well.
+fn has_pipe_that_ends_early(tokens: &[Token]) -> bool {
+    let commands = tokens.split(|token| matches!(token, Token::Or | Token::And | Token::End));
+    let pipes = commands.filter(|command| command.contains(&Token::Pipe));
+    pipes.flat_map(|pipe| pipe.split(|token| *token == Token::Pipe)).any(|program| ends_early(&words_of(program)))
+}
+
+fn ends_early(program: &[&str]) -> bool {
+    let is_quiet = program.iter().any(|word| match word.strip_prefix("--") {
+        Some(option) => matches!(option, "quiet" | "silent"),
+        None => word.starts_with('-') && word.contains('q'),
+    });
+    let path = program.iter().copied().find(|word| !OPENERS.contains(word) && !word.contains('='));
+    match path.and_then(|path| path.rsplit('/').next()) {
+        Some("yes" | "head") => true,
+        Some("grep" | "egrep" | "fgrep") => is_quiet,
+        _ => false,
+    }
 }
 
 /// A single pipe, for any POSIX shell. Each program that fails writes its status to descriptor 9, and the first
-/// status becomes that of the script.
+/// status becomes that of the script. Status 141, of SIGPIPE, only says that the next program has stopped reading.
 fn with_statuses(script: &str, pipes: &[usize]) -> String {
     let mut programs = Vec::new();
     let mut start = 0;
     for end in pipes.iter().copied().chain([script.len()]) {
-        programs.push(format!("{{ ( {} ) 8>&- 9>&- || echo $? >&9; }}", &script[start..end]));
+        let is_last = end == script.len();
+        let report = if is_last { "echo $? >&9" } else { "{ code=$?; [ $code = 141 ] || echo $code >&9; }" };
+        programs.push(format!("{{ ( {} ) 8>&- 9>&- || {report}; }}", &script[start..end]));
         start = end + 1;
     }
     let pipe = programs.join(" | ");
@@ -56,15 +139,43 @@ fn with_pipefail(flags: &str, script: &str) -> String {
     )
 }
 
+/// A word or an operator of a script.
+#[derive(PartialEq, Eq)]
+enum Token {
+    /// A word without its quotes, or a parenthesis.
+    Word(String),
+    Pipe,
+    Or,
+    And,
+    /// `;`, `&` or the end of a line.
+    End,
+}
+
+impl Token {
+    fn word(&self) -> Option<&str> {
+        match self {
+            Self::Word(word) => Some(word.as_str()),
+            _ => None,
+        }
+    }
+}
+
+fn words_of(tokens: &[Token]) -> Vec<&str> {
+    tokens.iter().filter_map(Token::word).collect()
+}
+
 /// The parts of a script that matter for its pipes.
 #[derive(Default)]
 struct Scan {
-    /// The byte offsets of the pipe characters outside quotes.
+    /// The byte offsets of the pipe characters outside quotes, `${...}` and `[[ ... ]]`.
     pipes: Vec<usize>,
     /// Whether the script is more than one pipe of simple commands.
     is_compound: bool,
-    /// The text within quotes.
-    quoted: String,
+    tokens: Vec<Token>,
+    /// The word that is being read.
+    word: String,
+    /// Whether that word follows `[[`, and no `]]`.
+    is_in_test: bool,
 }
 
 impl Scan {
@@ -72,41 +183,77 @@ impl Scan {
         let mut scan = Self::default();
         let mut letters = script.char_indices().peekable();
         let mut quote = None;
+        let mut open_braces = 0_usize;
         let mut previous = ' ';
         while let Some((offset, letter)) = letters.next() {
             match (quote, letter) {
                 (None | Some('"'), '\\') => {
-                    letters.next();
+                    let escaped = letters.next().map(|(_, next)| next);
+                    scan.word.extend(escaped.filter(|next| *next != '\n'));
                 }
                 (Some(open), _) if letter == open => quote = None,
                 (Some(open), _) => {
                     // A substitution has quotes of its own.
                     scan.is_compound |= open == '"' && (letter == '`' || (previous, letter) == ('$', '('));
-                    scan.quoted.push(letter);
+                    scan.word.push(letter);
                 }
                 (None, '\'' | '"') => quote = Some(letter),
+                // A variable, as in `${USER}`.
+                (None, '{') if previous == '$' => open_braces += 1,
+                (None, '}') if open_braces > 0 => open_braces -= 1,
+                (None, _) if open_braces > 0 => scan.word.push(letter),
+                (None, ' ' | '\t') => scan.end_word(),
+                (None, _) if scan.is_in_test && scan.word != "]]" && letter != '\n' => scan.word.push(letter),
                 (None, '#') if previous.is_whitespace() => {
                     scan.is_compound = true;
                     while letters.next_if(|(_, next)| *next != '\n').is_some() {}
                 }
+                // A redirection, as in `>|file`.
+                (None, '|') if previous == '>' => scan.is_compound = true,
                 (None, '|') => {
-                    let is_or = letters.next_if(|(_, next)| *next == '|').is_some();
-                    if is_or || previous == '>' {
-                        scan.is_compound = true;
+                    if letters.next_if(|(_, next)| *next == '|').is_some() {
+                        scan.add_operator(Token::Or);
                     } else {
                         scan.pipes.push(offset);
+                        scan.add_operator(Token::Pipe);
                     }
                 }
                 // A redirection, as in `2>&1`.
                 (None, '&') if matches!(previous, '>' | '<') => {}
-                // A variable, as in `${USER}`.
-                (None, '{') if previous == '$' => {}
-                (None, ';' | '&' | '\n' | '(' | ')' | '{' | '`' | '!') => scan.is_compound = true,
-                (None, _) => {}
+                (None, '&') => {
+                    let is_and = letters.next_if(|(_, next)| *next == '&').is_some();
+                    scan.add_operator(if is_and { Token::And } else { Token::End });
+                }
+                (None, ';' | '\n') => scan.add_operator(Token::End),
+                (None, '(' | ')') => scan.add_operator(Token::Word(letter.to_string())),
+                (None, _) => {
+                    scan.is_compound |= matches!(letter, '{' | '`' | '!');
+                    scan.word.push(letter);
+                }
             }
             previous = letter;
         }
+        scan.end_word();
         scan
+    }
+
+    fn end_word(&mut self) {
+        match self.word.as_str() {
+            "" => return,
+            "[[" => self.is_in_test = true,
+            "]]" => self.is_in_test = false,
+            _ => {}
+        }
+        self.tokens.push(Token::Word(std::mem::take(&mut self.word)));
+    }
+
+    fn add_operator(&mut self, operator: Token) {
+        self.end_word();
+        self.is_compound |= operator != Token::Pipe;
+        // A line that ends with an operator continues on the next one.
+        if operator != Token::End || matches!(self.tokens.last(), Some(Token::Word(_))) {
+            self.tokens.push(operator);
+        }
     }
 }
 
@@ -135,6 +282,9 @@ mod tests {
                 ("true | exit 3 | true", 3, ""),
                 ("true | exit 4", 4, ""),
                 ("echo row | read line", 0, ""),
+                ("exit 141 | echo row", 0, "row\n"),
+                ("true | exit 141", 141, ""),
+                ("true | echo ${missing:-a|b}", 0, "a|b\n"),
             ] {
                 assert_eq!(run(shell, "/missing", script), (status, output.to_owned(), false), "{shell}: {script}");
             }
@@ -154,9 +304,45 @@ mod tests {
     }
 
     #[test]
+    fn script_that_pipefail_would_change_is_reported_and_left_as_it_is() {
+        for (script, is_unchecked) in [
+            ("if ps aux | grep postgres; then pg_dumpall; fi", true),
+            ("while a|b\ndo c; done", true),
+            ("until a | b; do c; done", true),
+            ("! a | b", true),
+            ("a |\n b || c", true),
+            ("{ a | b; } || c", true),
+            ("cd / && yes | tool", true),
+            ("cd /; a | /usr/bin/head -1", true),
+            ("a | grep -iq b && c", true),
+            ("if a; then b | c; fi", false),
+            ("a | while read line; do b; done", false),
+            ("a | grep b; c || d", false),
+            ("head file && echo yes | tool", false),
+        ] {
+            let mut command = ["sh", "-c", script].map(str::to_owned);
+            assert_eq!(check(&mut command), is_unchecked, "{script}");
+            assert_eq!(command[2] == script, is_unchecked, "{script}");
+        }
+    }
+
+    #[test]
+    fn bar_in_a_variable_or_a_test_is_no_pipe() {
+        assert!(Scan::of("echo ${a//|/,} ${b:-${c}|d}").pipes.is_empty());
+        assert_eq!(Scan::of("[[ $a =~ b|c ]]|d").pipes, [15]);
+    }
+
+    #[test]
+    fn pipe_without_spaces_is_found_after_the_flag_of_a_shell() {
+        assert!(has_unchecked_pipe(&["sh", "-c", "a|b"].map(str::to_owned)));
+        assert!(!has_unchecked_pipe(&["sh", "-c", "grep -E 'a|b' file||true"].map(str::to_owned)));
+    }
+
+    #[test]
     fn pipe_of_another_shell_is_reported_and_left_as_it_is() {
         for (words, is_unchecked) in [
             (&["/bin/sh", "-c", "su postgres -c 'pg_dumpall | gzip'"][..], true),
+            (&["/bin/sh", "-c", "su postgres -c 'pg_dumpall|gzip'"], true),
             (&["su", "postgres", "-c", "pg_dumpall | gzip"], true),
             (&["/bin/sh", "-c", "bash -o pipefail -c 'pg_dumpall | gzip'"], false),
             (&["/bin/sh", "-c", "grep -E 'a|b' file || true"], false),
