@@ -89,11 +89,19 @@ impl<'a> Releases<'a> {
     fn rewrite(&mut self, release: &str, mut record: Value) -> Value {
         let mut removed = BTreeSet::new();
         record["namespace"] = json!(self.options.name);
-        let manifest = self.rewrite_manifest(record["manifest"].as_str().unwrap_or_default(), false, &mut removed);
+        let manifest = self.rewrite_manifest(record["manifest"].as_str().unwrap_or_default(), None, &mut removed);
         record["manifest"] = json!(manifest.unwrap_or_default());
         if let Some(hooks) = record.get_mut("hooks").and_then(Value::as_array_mut) {
+            // The ConfigMaps and Secrets of hooks often exist only while those run, so the backup lacks them.
+            let documents = hooks.iter().filter_map(|hook| hook["manifest"].as_str()).flat_map(|it| self.documents(it));
+            let settings: Vec<BackedUp> = documents.filter_map(|document| as_setting(&parse(&document)?)).collect();
+            let mut original = Original::clone(self.original);
+            original.add_settings(&settings);
+            // Hooks run without being asked for, such as at an uninstall.
+            let avoided = (!self.options.keeps_references).then_some(&original);
             hooks.retain_mut(|hook| {
-                let manifest = hook["manifest"].as_str().and_then(|it| self.rewrite_manifest(it, true, &mut removed));
+                let manifest =
+                    hook["manifest"].as_str().and_then(|it| self.rewrite_manifest(it, avoided, &mut removed));
                 let Some(manifest) = manifest else { return false };
                 hook["manifest"] = json!(manifest);
                 true
@@ -103,17 +111,30 @@ impl<'a> Releases<'a> {
         record
     }
 
-    /// The documents that the copy may have, in the copy's namespace; `None` if there are none. The text is edited in
-    /// place, because Helm reads YAML 1.1, in which a parsed and printed document could have other values.
-    fn rewrite_manifest(&self, manifest: &str, is_hook: bool, removed: &mut BTreeSet<String>) -> Option<String> {
+    /// The documents of a manifest, in the copy's namespace. The text is edited in place, because Helm reads YAML 1.1, in
+    /// which a parsed and printed document could have other values.
+    fn documents(&self, manifest: &str) -> Vec<String> {
         let replacement = format!("${{1}}{}${{2}}", self.options.name);
-        let mut kept = String::new();
+        let mut documents = Vec::new();
         // As Helm splits them.
         for document in format!("\n{manifest}").split("\n---").filter(|document| !document.trim().is_empty()) {
-            let document = match &self.field {
+            documents.push(match &self.field {
                 Some(field) => field.replace_all(document, replacement.as_str()).into_owned(),
                 None => document.to_owned(),
-            };
+            });
+        }
+        documents
+    }
+
+    /// The documents that the copy may have; `None` if there are none. Those that point to `avoided` are removed too.
+    fn rewrite_manifest(
+        &self,
+        manifest: &str,
+        avoided: Option<&Original<'_>>,
+        removed: &mut BTreeSet<String>,
+    ) -> Option<String> {
+        let mut kept = String::new();
+        for document in self.documents(manifest) {
             let Some(object) = parse(&document) else {
                 removed.insert("a document that cannot be parsed".to_owned());
                 continue;
@@ -121,8 +142,10 @@ impl<'a> Releases<'a> {
             if object.is_null() {
                 continue;
             }
-            // Hooks run without being asked for, such as at an uninstall.
-            let would_reach = is_hook && !self.options.keeps_references && !self.original.in_object(&object).is_empty();
+            let would_reach = avoided.is_some_and(|original| {
+                !original.in_object(&object).is_empty()
+                    || as_setting(&object).is_some_and(|setting| !original.in_settings(&setting).is_empty())
+            });
             if self.is_in_copy(&object) && !would_reach {
                 kept += &format!("---\n{}\n", document.trim_start_matches(['\r', '\n']));
             } else {
@@ -143,6 +166,16 @@ impl<'a> Releases<'a> {
         let namespace = &object["metadata"]["namespace"];
         is_namespaced && (namespace.is_null() || *namespace == "" || *namespace == self.options.name)
     }
+}
+
+/// The object of a manifest, if it is a ConfigMap or a Secret.
+fn as_setting(object: &Value) -> Option<BackedUp> {
+    let resource = match object["kind"].as_str()? {
+        "ConfigMap" => "configmaps",
+        "Secret" => "secrets",
+        _ => return None,
+    };
+    Some(BackedUp { resource: resource.to_owned(), object: object.clone() })
 }
 
 fn group_and_kind(object: &Value) -> (String, String) {
@@ -236,6 +269,30 @@ mod tests {
             assert_eq!(record["hooks"], json!([{"manifest": hook}]));
             assert!(notes.contains("ClusterRole wide"), "{notes}");
         }
+    }
+
+    #[test]
+    fn hook_is_removed_with_its_secret_that_points_to_the_original() {
+        let hook = |object: Value| json!({"manifest": object.to_string()});
+        let secret = |name: &str, field: &str, host: &str| {
+            hook(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, field: {"host": host}}))
+        };
+        let job = |name: &str| {
+            let spec = json!({"envFrom": [{"secretRef": {"name": name}}]});
+            hook(json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": spec}))
+        };
+        let hooks = [
+            job("encoded"),
+            secret("encoded", "data", &STANDARD.encode("db.shop.svc")),
+            job("plain"),
+            secret("plain", "stringData", "db.shop.svc"),
+            job("harmless"),
+            secret("harmless", "data", &STANDARD.encode("db")),
+        ];
+        let (record, _) = moved("secrets", encode(&json!({"hooks": hooks}), true).unwrap());
+        let record = record.unwrap();
+        let kept = record["hooks"].as_array().unwrap();
+        assert!(kept.len() == 2 && kept.iter().all(|hook| hook.to_string().contains("harmless")), "{record}");
     }
 
     #[test]

@@ -83,6 +83,12 @@ fn rename(one: &mut BackedUp, original: &str, copy: &str) {
     if metadata["annotations"][HELM_NAMESPACE] == original {
         metadata["annotations"][HELM_NAMESPACE] = json!(copy);
     }
+    // The selectors of the copy must match its Namespace.
+    if one.resource == "namespaces"
+        && let Some(labels) = metadata.get_mut("labels")
+    {
+        replace_strings(labels, original, copy);
+    }
     if one.resource == "rolebindings.rbac.authorization.k8s.io" {
         for subject in one.object.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten() {
             rename_subject(subject, original, copy);
@@ -149,4 +155,20 @@ fn make_internal(service: &mut Value) -> bool {
         remove(port, "", &["nodePort"]);
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_of_the_namespace_name_the_copy() {
+        let object = json!({"metadata": {"name": "shop", "labels": {"name": "shop", "team": "shops"}}});
+        let mut namespace = BackedUp { resource: "namespaces".to_owned(), object };
+        rename(&mut namespace, "shop", "test");
+        assert_eq!(
+            namespace.object,
+            json!({"metadata": {"name": "test", "labels": {"name": "test", "team": "shops"}}})
+        );
+    }
 }

@@ -16,7 +16,7 @@ const HARMLESS: [&str; 6] = ["labels", "selector", "image", "imagePullSecrets", 
 const SHARED_STORAGE: [&str; 7] = ["hostPath", "nfs", "csi", "iscsi", "cephfs", "rbd", "fc"];
 
 /// The names and addresses by which the original is reached.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Original<'a> {
     /// The namespace.
     pub name: &'a str,
@@ -55,13 +55,18 @@ impl<'a> Original<'a> {
         }
         original.addresses.remove("None");
         original.hosts.retain(|host| host.contains('.'));
-        for one in all {
-            let keys = original.pointing_keys(one);
+        original.add_settings(all);
+        original
+    }
+
+    /// Takes note of the ConfigMaps and Secrets among `objects` that point to the original.
+    pub fn add_settings(&mut self, objects: &'a [BackedUp]) {
+        for one in objects {
+            let keys = self.pointing_keys(one);
             if !keys.is_empty() {
-                original.settings.insert((one.resource.as_str(), one.name()), keys);
+                self.settings.entry((one.resource.as_str(), one.name())).or_default().extend(keys);
             }
         }
-        original
     }
 
     /// The keys of a ConfigMap or Secret whose values point to the original.
@@ -78,6 +83,12 @@ impl<'a> Original<'a> {
                 text = String::from_utf8_lossy(&STANDARD.decode(&text).unwrap_or_default()).into_owned();
             }
             if let Some(what) = self.mention(key, &text) {
+                keys.insert(key.as_str(), what);
+            }
+        }
+        // Only the manifest of a Secret has this field.
+        for (key, value) in one.object["stringData"].as_object().into_iter().flatten() {
+            if let Some(what) = self.mention(key, value.as_str().unwrap_or_default()) {
                 keys.insert(key.as_str(), what);
             }
         }
@@ -151,7 +162,8 @@ impl<'a> Original<'a> {
 
     /// What of the original a text names. `key` is the name of its variable or field.
     fn mention(&self, key: &str, text: &str) -> Option<&'static str> {
-        let text = text.to_ascii_lowercase();
+        // The hyphen in the shell's `${NAME:-default}` is no part of the default.
+        let text = text.to_ascii_lowercase().replace(":-", " ");
         let key = key.to_ascii_lowercase();
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-._".contains(letter));
         let mut previous = key.as_str();
@@ -210,4 +222,19 @@ fn shared_with_node(fields: &Map<String, Value>) -> Vec<String> {
         }
     }
     shared
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_of_a_shell_variable_is_found() {
+        let original =
+            Original { name: "shop", services: ["db"].into(), addresses: ["10.96.0.5"].into(), ..Original::default() };
+        for text in ["${PGHOST:-db.shop}", "${HOST:-10.96.0.5}", "${NAMESPACE:-shop}", "kubectl -n shop"] {
+            assert!(original.mention("command", text).is_some(), "{text}");
+        }
+        assert_eq!(original.mention("command", "${DATABASE:-shop} other-db.shop"), None);
+    }
 }
