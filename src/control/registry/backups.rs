@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ::admission::quota;
+pub use ::admission::quota::PlannedUsage;
 use backup_model::inheritance;
 use backup_model::restore::{Former, Restore};
 use backup_model::{
@@ -88,6 +89,7 @@ pub fn overview(state: &State) -> Option<Overview> {
 }
 
 /// A restore into a claim. If it replaces a `previous` one, the claim's present volume is that one's, and has no data.
+/// A return to an earlier volume is the exception: it leaves the claim its volume until it ends.
 pub fn new_restore(
     state: &State,
     claim: &PersistentVolumeClaim,
@@ -102,23 +104,34 @@ pub fn new_restore(
         let (node, requested) = (claims::local_node(&volume).map(str::to_owned), Some(claims::requested_bytes(claim)));
         Some(Former { volume: name.to_owned(), node, reclaim_policy, requested })
     };
-    let former = previous.map_or_else(present, |previous| previous.former);
+    let former = previous.filter(|previous| !previous.is_return()).map_or_else(present, |previous| previous.former);
     Restore { id: base::random::suffix(8), source: source.clone(), backup, former, ..Restore::default() }
 }
 
-/// Checks that quotas let a restore enlarge a claim to `size` bytes. The controller's write is not charged to them.
+/// Checks that quotas admit a claim with its final `size`, together with the claims that were `planned` before it, and
+/// adds it to those. The controller's write that enlarges a claim is not charged to quotas.
 ///
 /// # Errors
 /// With the quota and the remedy.
-pub fn check_quotas_for_size(state: &State, claim: &Stored, size: i64) -> Result<(), String> {
-    let kind = kind_of(claim).map_err(|error| error.to_string())?;
-    let old = value_of(claim).map_err(|error| error.to_string())?;
-    let mut new = old.clone();
-    new["spec"]["resources"]["requests"]["storage"] = json!(Quantity::from_bytes(size).to_string());
-    match quota::refusal_of_growth(state, &kind, &old, &new, base::clock::now()) {
-        Some(reason) => Err(format!("claim {} cannot grow, because {reason}: raise the quota", claim.key.name)),
-        None => Ok(()),
+pub fn check_quotas_for_size(
+    state: &State,
+    claim: &PersistentVolumeClaim,
+    size: Option<i64>,
+    planned: &mut PlannedUsage,
+) -> Result<(), String> {
+    let kind = objects::kind::by_kind("v1", "PersistentVolumeClaim").ok_or("the kind of claims is unknown")?;
+    let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    let mut new = json!(claim);
+    let exists = state.get(&Key::new("persistentvolumeclaims", namespace, name)).is_some();
+    let old = exists.then(|| new.clone());
+    if let Some(size) = size {
+        new["spec"]["resources"]["requests"]["storage"] = json!(Quantity::from_bytes(size).to_string());
     }
+    let change = if exists { "grow" } else { "be created" };
+    planned
+        .add(state, kind, old.as_ref(), &new, base::clock::now())
+        .map_err(|reason| format!("claim {name} cannot {change}, because {reason}: raise the quota"))
 }
 
 /// Checks that quotas will admit the successors of the running pods of a claim, which a restore deletes.

@@ -72,8 +72,25 @@ mod tests {
         let names = (0..5_000).map(|number| format!("{}/{number}", "x".repeat(900)));
         let damage = Damage::new(&"y".repeat(900), names).unwrap();
         assert_eq!((damage.count, damage.names.len()), (5_000, NAMES_MAX));
-        let message = crate::JobError::from(&damage).message;
-        assert!(message.len() < 1_000 && message.contains("x/1 and 4998 more. `barque restore --skip-damaged`"));
+        let message = crate::JobError::damaged_files(&damage, "2026-12-01T12:00:00.9Z".parse().unwrap()).message;
+        let end = "x/1 and 4998 more. `barque restore --skip-damaged --at 2026-12-01T12:00:00Z` restores the rest";
+        assert!(message.len() < 1_000 && message.ends_with(end), "{message}");
         assert_eq!(Damage::new("nothing", []), None);
+    }
+
+    #[test]
+    fn intact_backup_hides_the_newest_damaged_one() {
+        let backup = |generation: u32, snapshot: &str| crate::Backup {
+            generation,
+            snapshot: snapshot.to_owned(),
+            ..Default::default()
+        };
+        let backups = vec![backup(1, "a"), backup(1, "b")];
+        let mut record = crate::Record { generation: 2, backups, ..Default::default() };
+        assert_eq!(record.superseded_damaged_backup(), None);
+        record.backups.extend([backup(2, "c"), backup(2, "d")]);
+        assert_eq!(record.superseded_damaged_backup(), Some(&backup(1, "b")));
+        record.generation = 3;
+        assert_eq!(record.superseded_damaged_backup(), None);
     }
 }

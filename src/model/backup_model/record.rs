@@ -111,6 +111,12 @@ impl Record {
         self.backups.last().filter(|backup| backup.generation == self.generation)
     }
 
+    /// The newest backup in a repository that was found damaged, if the current repository has a newer one.
+    pub fn superseded_damaged_backup(&self) -> Option<&Backup> {
+        let newest = self.parent()?;
+        self.backups.iter().rfind(|backup| backup.generation < newest.generation)
+    }
+
     /// The run in progress, if it has this id and executor.
     pub fn run_of(&self, id: &str, executor: &str) -> Option<&Run> {
         self.run.as_ref().filter(|run| run.id == id && run.executor == executor)

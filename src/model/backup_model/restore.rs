@@ -85,6 +85,12 @@ impl Restore {
         self.is_unbound && !self.is_filled && !self.is_cancelled
     }
 
+    /// Whether it only returns the claim to an earlier volume, for `barque restore --volume`. It then has no backup, and
+    /// the claim's present volume has the newest data.
+    pub fn is_return(&self) -> bool {
+        self.is_cancelled && self.backup.snapshot.is_empty()
+    }
+
     /// The next step. `has_pods` says whether a pod may have the claim's present volume mounted.
     pub fn step(&self, claim: &PersistentVolumeClaim, has_pods: bool, nodes: usize, now: Timestamp) -> Step {
         let is_filling = self.is_unbound && !self.is_cancelled;

@@ -117,13 +117,13 @@ impl JobError {
         );
         Self { message, is_damage: true }
     }
-}
 
-impl From<&Damage> for JobError {
-    /// The failure of a drill, or of a restore that may not skip files.
-    fn from(damage: &Damage) -> Self {
+    /// The failure of a drill, or of a restore that may not skip files. The remedy names the backup's `time`, because a
+    /// new backup of the claim's present files follows the discovery of damage.
+    pub fn damaged_files(damage: &Damage, time: Timestamp) -> Self {
         let message = format!(
-            "the repository is damaged ({}), so this backup lacks {damage}. `barque restore --skip-damaged` restores the rest",
+            "the repository is damaged ({}), so this backup lacks {damage}. `barque restore --skip-damaged --at {time:.0}` \
+             restores the rest",
             damage.cause
         );
         Self { message, is_damage: true }

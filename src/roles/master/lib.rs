@@ -67,7 +67,10 @@ pub use objects::allocation::Network;
 pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
 pub use restore::restore;
-pub use state::level::{DIGESTS as REPAIR_LEVEL, NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level};
+pub use state::level::{
+    CHECKED_RESTORES as CHECKED_RESTORES_LEVEL, DIGESTS as REPAIR_LEVEL, NETWORK_POLICIES as NETWORK_POLICIES_LEVEL,
+    known as known_level,
+};
 pub use store::STATE_BYTES_MAX;
 pub use web::Pages as DashboardPages;
 

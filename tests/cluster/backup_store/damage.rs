@@ -29,12 +29,16 @@ fn damaged_file_is_named_and_the_others_are_restored_on_request() {
 
     let pod = || shop.kubectl("get pod db-0 -o jsonpath={.metadata.uid},{.metadata.deletionTimestamp}");
     let before = pod();
-    let advice = "lacks video. `barque restore --skip-damaged`";
+    let time = shop.subject(CLAIM)["lastBackup"]["time"].as_str().unwrap()[.."2026-12-01T12:00:00".len()].to_owned();
+    let advice = &format!("lacks video. `barque restore --skip-damaged --at {time}Z`");
     shop.refused("backup drill pvc/data-db-0 -n shop", advice);
     shop.refused(RESTORE, advice);
     assert_eq!(pod(), before);
 
-    let output = shop.ok(&format!("{RESTORE} --skip-damaged"));
+    // A backup of the present files must not be taken for the damaged one.
+    shop.back_up();
+    shop.refused(&format!("{RESTORE} --skip-damaged"), &format!("pass --at {time}Z for the damaged backup"));
+    let output = shop.ok(&format!("{RESTORE} --skip-damaged --at {time}Z"));
     assert!(output.contains("damaged in the store:\n  video\n"), "{output}");
     shop.await_pod("shop", "db-0");
     assert_eq!(shop.read("shop", CLAIM), "second");

@@ -23,7 +23,7 @@ use state::{Change, Precondition, Stored};
 use crate::request::{Operation, Request};
 use crate::values::{list, text, value_of};
 pub use recalculation::{Recalculation, Tally, may_admit_more, needs_recalculation};
-pub use replacement::{refusal_of_growth, refusal_of_recreation};
+pub use replacement::{PlannedUsage, refusal_of_recreation};
 use usage::{fits_scopes, usage};
 
 /// Resources that every container has to specify if a quota limits them.

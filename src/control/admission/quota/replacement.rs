@@ -1,8 +1,10 @@
-//! Whether quotas will admit what the control plane is about to do to an object that exists.
+//! Whether quotas will admit what the control plane is about to do to objects.
+
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use objects::Kind;
-use objects::pod_resources::amounts;
+use objects::pod_resources::{Amounts, add, amounts};
 use objects::quantity::Quantity;
 use serde_json::Value;
 use state::State;
@@ -25,16 +27,46 @@ pub fn refusal_of_recreation(state: &State, kind: &Kind, object: &Value, now: Ti
     })
 }
 
-/// Why a quota would refuse the change of an object from `old` to `new`.
-pub fn refusal_of_growth(state: &State, kind: &Kind, old: &Value, new: &Value, now: Timestamp) -> Option<String> {
-    let before = usage(kind, old, now);
-    let after = usage(kind, new, now);
-    quotas_of(state, kind, new).find_map(|quota| {
-        after.iter().find_map(|(resource, amount)| {
-            let more = amount.minus(before.get(resource).copied().unwrap_or(Quantity::ZERO));
-            if more.sign() > 0 { excess(&quota, resource, more) } else { None }
-        })
-    })
+/// The usage that several planned changes add to quotas.
+#[derive(Debug, Default)]
+pub struct PlannedUsage {
+    /// By the namespace and the name of a quota.
+    added: BTreeMap<(String, String), Amounts>,
+}
+
+impl PlannedUsage {
+    /// Adds the change of an object from `old` to `new`, or its creation.
+    ///
+    /// # Errors
+    /// Why a quota would refuse the change after the earlier ones. It is then not added.
+    pub fn add(
+        &mut self,
+        state: &State,
+        kind: &Kind,
+        old: Option<&Value>,
+        new: &Value,
+        now: Timestamp,
+    ) -> Result<(), String> {
+        let before = old.map(|old| usage(kind, old, now)).unwrap_or_default();
+        let mut more = usage(kind, new, now);
+        for (resource, amount) in &mut more {
+            *amount = amount.minus(before.get(resource).copied().unwrap_or(Quantity::ZERO));
+        }
+        more.retain(|_, amount| amount.sign() > 0);
+        let mut sums = Vec::new();
+        for quota in quotas_of(state, kind, new) {
+            let metadata = &quota["metadata"];
+            let key = (text(&metadata["namespace"]).to_owned(), text(&metadata["name"]).to_owned());
+            let mut sum = self.added.get(&key).cloned().unwrap_or_default();
+            add(&mut sum, &more);
+            if let Some(reason) = more.keys().find_map(|resource| excess(&quota, resource, *sum.get(resource)?)) {
+                return Err(reason);
+            }
+            sums.push((key, sum));
+        }
+        self.added.extend(sums);
+        Ok(())
+    }
 }
 
 fn quotas_of(state: &State, kind: &Kind, object: &Value) -> impl Iterator<Item = Value> + use<> {

@@ -53,6 +53,22 @@ fn request_exceeding_quota_is_rejected() {
 }
 
 #[test]
+fn planned_claims_count_together() {
+    let state = state(&[quota("q", json!({"hard": {"requests.storage": "10Gi"}}), json!({"requests.storage": "2Gi"}))]);
+    let claim = |size: &str| {
+        object("v1", "PersistentVolumeClaim", "c", json!({"spec": {"resources": {"requests": {"storage": size}}}}))
+    };
+    let mut planned = crate::quota::PlannedUsage::default();
+    let mut plan = |old: Option<&str>, new: &str| {
+        let new = claim(new);
+        planned.add(&state, kind_of(&new), old.map(claim).as_ref(), &new, Timestamp::UNIX_EPOCH)
+    };
+    assert_eq!(plan(Some("2Gi"), "6Gi"), Ok(()));
+    assert_eq!(plan(None, "5Gi").unwrap_err(), "quota q limits requests.storage to 10Gi, and 11Gi would be used");
+    assert_eq!(plan(None, "4Gi"), Ok(()));
+}
+
+#[test]
 fn quota_scopes_select_the_counted_objects() {
     let none = |spec: Value| state(&[quota("q", spec, json!({"pods": "0"}))]);
     let mut ending = worker("1");

@@ -27,8 +27,9 @@ fn refusals(opened: &Opened, planned: &[PlannedRestore]) -> Vec<Option<String>> 
     let mut refusals = vec![None; planned.len()];
     let mut positions = Vec::new();
     let mut volumes = Vec::new();
+    let mut usage = backups::PlannedUsage::default();
     for (position, one) in planned.iter().enumerate() {
-        match new_volume(opened, one) {
+        match new_volume(opened, one, &mut usage) {
             Ok(Some(volume)) => {
                 positions.push(position);
                 volumes.push(volume);
@@ -51,7 +52,11 @@ fn refusals(opened: &Opened, planned: &[PlannedRestore]) -> Vec<Option<String>> 
 
 /// Checks what concerns only one restore, and returns the volume that it needs. It needs none if it replaces a restore in
 /// progress, whose pods have stopped already.
-fn new_volume(opened: &Opened, planned: &PlannedRestore) -> Result<Option<NewVolume>, Status> {
+fn new_volume(
+    opened: &Opened,
+    planned: &PlannedRestore,
+    usage: &mut backups::PlannedUsage,
+) -> Result<Option<NewVolume>, Status> {
     let PlannedRestore { request, manifest } = planned;
     let ClaimName { namespace, name } = &request.target;
     if request.skips_damaged {
@@ -59,23 +64,24 @@ fn new_volume(opened: &Opened, planned: &PlannedRestore) -> Result<Option<NewVol
     }
     let source = opened.record(&request.source)?;
     let backup = find_backup(&source, &request.snapshot)?;
-    let mut claim: PersistentVolumeClaim = match opened.state.get(&Key::new("persistentvolumeclaims", namespace, name))
-    {
-        None => views::from_value(manifest.clone()).map_err(Status::internal)?,
-        Some(stored) => {
-            let (subject, claim) = find_claim(&opened.state, &request.target)?;
-            if let Some(size) = request.size {
-                backups::check_quotas_for_size(&opened.state, stored, size).map_err(refused)?;
-            }
-            if opened.record(&subject)?.restore.is_some() {
-                return Ok(None);
-            }
-            backups::check_quotas_for_pods(&opened.state, stored).map_err(refused)?;
-            PersistentVolumeClaim::clone(&claim)
-        }
+    let stored = opened.state.get(&Key::new("persistentvolumeclaims", namespace, name));
+    let mut is_in_progress = false;
+    let mut claim: PersistentVolumeClaim = if stored.is_some() {
+        let (subject, claim) = find_claim(&opened.state, &request.target)?;
+        is_in_progress = opened.record(&subject)?.restore.is_some_and(|restore| !restore.is_return());
+        PersistentVolumeClaim::clone(&claim)
+    } else {
+        views::from_value(manifest.clone()).map_err(Status::internal)?
     };
     claim.metadata.namespace = Some(namespace.clone());
     claim.metadata.name = Some(name.clone());
+    backups::check_quotas_for_size(&opened.state, &claim, request.size, usage).map_err(refused)?;
+    if is_in_progress {
+        return Ok(None);
+    }
+    if let Some(stored) = stored {
+        backups::check_quotas_for_pods(&opened.state, stored).map_err(refused)?;
+    }
     restore::check_target(&claim, &source.template, backup, request.size).map_err(refused)?;
     if let Some(size) = request.size {
         let resources = claim.spec.get_or_insert_default().resources.get_or_insert_default();
@@ -123,7 +129,7 @@ fn record_beginning(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Reco
         source.pass_to(claim.metadata.uid.as_deref().unwrap_or_default());
         target = Record { has_tentative_heir: true, ..source.clone() };
     }
-    let previous = target.restore.take();
+    let previous = target.restore.take().filter(|previous| !previous.is_return());
     let size = wanted.size.or(previous.as_ref().and_then(|previous| previous.size));
     let skips_damaged =
         wanted.skips_damaged || (wanted.resumes && previous.as_ref().is_some_and(|it| it.skips_damaged));
@@ -161,11 +167,15 @@ fn forget_last_restore(record: &mut Record) {
 
 /// Ends a restore in progress, and gives the claim its former volume back.
 pub(super) fn cancel(opened: &Opened, claim: &ClaimName) -> Result<Vec<Record>, Status> {
-    let (subject, _) = find_claim(&opened.state, claim)?;
+    let (subject, claim) = find_claim(&opened.state, claim)?;
     let mut record = opened.record(&subject)?;
     let restore = record.restore.as_mut().ok_or_else(|| {
         refused(format!("claim {subject} is not being restored: after a restore has ended, pass --volume to go back"))
     })?;
+    // A cancelled return ends on the volume that the claim still has.
+    if restore.is_return() {
+        *restore = backups::new_restore(&opened.state, &claim, None, &subject, Backup::default());
+    }
     let Some(former) = &restore.former else {
         return Err(refused(format!("claim {subject} has no former volume to return to: delete the claim instead")));
     };

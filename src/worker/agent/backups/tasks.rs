@@ -41,7 +41,7 @@ impl Work<'_> {
         {
             None => Outcome::Done,
             Some(damage) if self.assignment.skips_damaged => Outcome::Salvaged(damage),
-            Some(damage) => return Err(JobError::from(&damage)),
+            Some(damage) => return Err(JobError::damaged_files(&damage, backup.time)),
         };
         if !is_complete {
             volume.publish().await?;
@@ -57,7 +57,7 @@ impl Work<'_> {
         let output = self.download(&backup.snapshot, target, written).await?;
         let millis = started.elapsed().as_millis() as u64;
         if let Some(damage) = output.damage {
-            return Err(JobError::from(&damage));
+            return Err(JobError::damaged_files(&damage, backup.time));
         }
         if output.has_rebuilt_index {
             return Err(JobError::damage("its index is incomplete; all files of this backup can still be restored"));

@@ -72,6 +72,16 @@ async fn check_claim(
     let (Some(record), Some(backup)) = (record, backup) else {
         return Err(refused(format!("the backup of {} has expired: see `barque backup list`", request.source)));
     };
+    if args.skip_damaged
+        && args.at.is_none()
+        && let Some(damaged) = record.superseded_damaged_backup()
+    {
+        return Err(refused(format!(
+            "claim {} was backed up again after its repository was found damaged: pass --at {:.0} for the damaged \
+             backup, or --at {:.0} for the newest one",
+            record.subject, damaged.time, backup.time
+        )));
+    }
     let present: Option<PersistentVolumeClaim> = find(&connection.client, &claims_path(&namespace), &name).await?;
     let has_volume = present.as_ref().is_some_and(|claim| claims::bound_volume(claim).is_some());
     let claim = match present {
@@ -94,7 +104,7 @@ async fn check_claim(
         Some(damage) if args.skip_damaged => {
             plan.lines.push(format!("Claim {namespace}/{name} will lack {damage}, because {}.", damage.cause));
         }
-        Some(damage) => return Err(unreadable(damage.into())),
+        Some(damage) => return Err(unreadable(JobError::damaged_files(damage, backup.time))),
         None => {}
     }
     // Release 0.4.0 did not count the files of a backup.

@@ -126,7 +126,7 @@ pub async fn former_volume(connection: &Connection, subject: &Subject, expected:
             progress.fail();
             return Err(refused(format!("another restore of {subject} has begun: see `barque backup list`")));
         };
-        expected = Some(former.volume.clone());
+        expected.get_or_insert_with(|| former.volume.clone());
         progress.long_news(&describe(one));
     }
     let claim: Option<PersistentVolumeClaim> =

@@ -11,6 +11,7 @@ use client::PatchKind;
 use explain::text::paragraph;
 use explain::undelete;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use master::CHECKED_RESTORES_LEVEL;
 use placement::claims;
 use serde_json::{Value, json};
 
@@ -19,7 +20,8 @@ use super::plan::{Plan, claims_path, decode, find};
 use super::{confirm, follow};
 use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
-use crate::admin::backup_store::connection::{Connection, POLL_INTERVAL, refused};
+use crate::admin::backup_store::connection::{Connection, POLL_INTERVAL, explain, refused};
+use crate::admin::quorum;
 use crate::insight::undelete::ask;
 use crate::progress::Progress;
 
@@ -34,12 +36,23 @@ pub async fn commands(connection: &Connection, plan: &Plan) -> Result<Vec<(Claim
             continue;
         };
         let former = match record_of(connection, claim, &present).await?.restore {
-            Some(restore) => restore.former.map(|former| former.volume),
-            None => claims::bound_volume(&present).map(str::to_owned),
+            Some(restore) if !restore.is_return() => restore.former.map(|former| former.volume),
+            _ => claims::bound_volume(&present).map(str::to_owned),
         };
         commands.extend(former.map(|volume| (claim.clone(), command(claim, &volume))));
     }
+    if !commands.is_empty() && is_level_too_low(connection).await {
+        for (_, command) in &mut commands {
+            *command += &format!("  # needs cluster level {CHECKED_RESTORES_LEVEL}: run barque upgrade finish first");
+        }
+    }
     Ok(commands)
+}
+
+/// Whether the cluster's level is known to rule out `--volume`. A master checks the level again.
+async fn is_level_too_low(connection: &Connection) -> bool {
+    let status = connection.client.get("/barque/v1/status").await;
+    status.is_ok_and(|status| status["level"]["cluster"].as_u64().unwrap_or(1) < u64::from(CHECKED_RESTORES_LEVEL))
 }
 
 fn command(ClaimName { namespace, name }: &ClaimName, volume: &str) -> String {
@@ -56,6 +69,11 @@ pub async fn run(connection: &Connection, name: ClaimName, volume: &str, args: &
     if claims::bound_volume(&claim) == Some(volume) && claims::restore_of(&claim).is_none() {
         println!("Claim {shown} has the volume {volume} already.");
         return Ok(());
+    }
+    if is_level_too_low(connection).await {
+        return Err(refused(format!(
+            "--volume needs cluster level {CHECKED_RESTORES_LEVEL}: run `barque upgrade finish`"
+        )));
     }
     if record_of(connection, &name, &claim).await?.restore.is_some_and(|restore| !restore.is_cancelled) {
         return Err(refused(format!("claim {shown} is being restored: wait for that, or pass --cancel")));
@@ -85,29 +103,33 @@ pub async fn run(connection: &Connection, name: ClaimName, volume: &str, args: &
     let reclaim_policy = manifest["spec"]["persistentVolumeReclaimPolicy"].as_str().map(str::to_owned);
     let request =
         VolumeReturn { claim: name.clone(), volume: volume.to_owned(), reclaim_policy: reclaim_policy.clone() };
-    let begin = async {
-        if existing.is_none() {
-            recreate(connection, &claim, manifest).await?;
-        }
-        let subject: Option<Subject> = connection.ask_if_known(Request::ReturnToVolume(request)).await?;
-        subject.ok_or_else(|| refused("--volume needs newer masters, and `barque upgrade finish`"))
-    };
-    let subject = match Box::pin(begin).await {
-        Ok(subject) => subject,
-        Err(error) => {
-            // With its own policy the volume is put away again, and the command can be repeated. If this fails, it stays.
-            if existing.is_none() {
-                let patch = json!({"spec": {"persistentVolumeReclaimPolicy": reclaim_policy}});
-                let _ = client.patch(&format!("{VOLUMES}/{volume}"), PatchKind::Merge, &patch).await;
-            }
-            return Err(error);
-        }
-    };
+    if existing.is_none()
+        && let Err(error) = Box::pin(recreate(connection, &claim, manifest)).await
+    {
+        put_away(connection, volume, reclaim_policy.as_deref()).await;
+        return Err(error);
+    }
+    let call = Connection::call(&Request::ReturnToVolume(request));
+    let answer = quorum::guard(client, async { Ok::<_, Error>(client.json(call).await) }).await?;
+    // After any other error the return may have begun, and needs the volume.
+    let is_refused = matches!(answer, Err(client::Error::Api { code: 400 | 409, .. }));
+    if is_refused && existing.is_none() {
+        put_away(connection, volume, reclaim_policy.as_deref()).await;
+    }
+    let subject: Subject = serde_json::from_value(answer.map_err(explain)?)
+        .map_err(|_| refused("failed to decode the master's answer: use its release"))?;
     follow::former_volume(connection, &subject, Some(volume)).await?;
     if let Some(replaced) = replaced {
         println!("To go back:\n  {}", command(&name, replaced));
     }
     Ok(())
+}
+
+/// Gives a recreated volume its own reclaim policy, so that its node puts it away again and the command can be repeated.
+/// If this fails, the volume stays.
+async fn put_away(connection: &Connection, volume: &str, reclaim_policy: Option<&str>) {
+    let patch = json!({"spec": {"persistentVolumeReclaimPolicy": reclaim_policy}});
+    let _ = connection.client.patch(&format!("{VOLUMES}/{volume}"), PatchKind::Merge, &patch).await;
 }
 
 /// Returns the volume if it stays, and `None` once a deletion that has begun is complete.
