@@ -94,6 +94,7 @@ fn invalid_settings_are_refused_and_change_nothing() {
     let other = Cluster::without_agents(Path::new(BARQUE)).unwrap();
     let refusal = |line: &str| other.administer(line).unwrap_err().to_string();
     assert!(refusal(&enable).contains("belongs to another cluster"));
+    assert!(refusal(&enable).contains("barque init --restore"));
     assert!(refusal(&enable.replace("/prod", "/other")).contains("is not overwritten"));
     shop.refused(&enable.replace("/prod", "/typo").replace("recovery.json", "new.json"), "backup disable");
 

@@ -135,7 +135,11 @@ fn choose_key(
 ) -> Result<BackupKey, String> {
     let location = &wanted.store.location;
     if let Some(other) = owner.filter(|owner| founded_as(&owner.cluster) != founded_as(cluster)) {
-        return Err(format!("{location} belongs to another cluster ({}): choose another prefix", other.cluster));
+        return Err(format!(
+            "{location} belongs to another cluster ({}). For this cluster's backups, choose another prefix and another \
+             recovery file. To restore that whole cluster, run `barque init --restore FILE` on a new machine",
+            other.cluster
+        ));
     }
     let fits = |known: &&Recovery| match owner {
         Some(owner) => owner.key == known.key.id(),
