@@ -6,13 +6,14 @@ use serde_json::Value;
 
 use crate::credentials::Credentials;
 use crate::job::Presigned;
-use crate::{Backup, Destination, JobError, Outcome, Policy, Progress, Recovery, RepositoryRef, Subject, Task};
+use crate::{Backup, Destination, JobError, Outcome, Policy, Progress, Record, Recovery, RepositoryRef, Subject, Task};
 
 /// GET returns the [`Overview`](crate::Overview), and POST takes a [`Request`]. Permission to post here equals root.
 pub const STORE: &str = "/barque/v1/backup-store";
 /// For nodes, with the parameter `run`: GET returns the [`Assignment`], and POST takes a [`Report`].
 pub const RUNS: &str = "/barque/v1/backup-store/runs";
-/// The files of repositories. Nodes name their `run`. GET takes `prefix` and `after`, or `path`, `offset` and `length`;
+/// The files of repositories. To read another cluster's store, an administrator sends its [`Destination`] as the body.
+/// Nodes name their `run`. GET takes `prefix` and `after`, or `path`, `offset` and `length`;
 /// PUT creates the file at `path`; POST returns a presigned URL for `path` and `method`, and the checksum `md5`.
 pub const FILES: &str = "/barque/v1/backup-store/files";
 /// The largest file that passes through a master. Packs have about 8 MiB.
@@ -68,7 +69,7 @@ pub enum Request {
     Run(Task, Selection),
     /// Cancels the backup, drill or prune of a claim, or without one of the state. Returns the subjects and their tasks.
     Cancel(Option<ClaimName>),
-    /// Returns the [`Record`](crate::Record)s of all claims that have had this name; without one, that of the state.
+    /// Returns the [`Record`]s of all claims that have had this name; without one, that of the state.
     Records(Option<ClaimName>),
     /// Returns the password of a claim's repositories.
     Password(Subject),
@@ -84,6 +85,21 @@ pub enum Request {
     CancelRestore(ClaimName),
     /// Returns the [`NamespaceBackup`] as of a time; null while it is being downloaded.
     Namespace(String, Option<Timestamp>),
+    /// Returns the [`Record`]s of the state and of one namespace's claims in the store of another cluster; null while
+    /// they are being downloaded.
+    ForeignCatalog(Box<Recovery>, String),
+    /// Answers a request of a restore with backups in the store of another cluster.
+    Foreign(Box<ForeignBackups>, Box<Request>),
+}
+
+/// Backups in the store of another cluster. The command keeps them and sends them with each request, so that this cluster
+/// never stores the key that gives full control of the other one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ForeignBackups {
+    /// The other cluster's recovery file.
+    pub recovery: Recovery,
+    /// Records from [`Request::ForeignCatalog`].
+    pub records: Vec<Record>,
 }
 
 /// The arguments of [`Request::Configure`].

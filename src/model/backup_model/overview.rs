@@ -82,6 +82,9 @@ pub struct Summary {
 
 impl From<Record> for Summary {
     fn from(mut record: Record) -> Self {
+        if let Some(foreign) = record.restore.as_mut().and_then(|restore| restore.foreign.as_mut()) {
+            foreign.sealed.clear();
+        }
         Self {
             damaged: record.backups.iter().any(|backup| backup.generation < record.generation),
             backups: record.backups.len(),
@@ -239,6 +242,7 @@ impl Overview {
     /// A sentence about the store.
     pub fn headline(&self) -> String {
         match (&self.superseded_by, self.enabled) {
+            _ if self.location.is_empty() => "This cluster has no backup store.".to_owned(),
             (Some(other), _) => format!("Backups to {} have stopped: cluster {other} took it over.", self.location),
             (None, false) => format!("Backups to {} are disabled.", self.location),
             (None, true) => format!("Backups go to {}.", self.location),

@@ -25,6 +25,9 @@ pub struct Restore {
     pub source: Subject,
     /// The backup.
     pub backup: Backup,
+    /// The store that has the backup, if that is not this cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub foreign: Option<ForeignStore>,
     /// The claim's new size in bytes, if it is to grow.
     pub size: Option<i64>,
     /// Whether files that are damaged in the store are left out. Otherwise they fail the restore.
@@ -44,6 +47,15 @@ pub struct Restore {
     pub waits_for: Option<String>,
     /// Whether the new volume will be created only when a pod uses the claim.
     pub awaits_pod: bool,
+}
+
+/// The store of another cluster, for as long as a claim is restored from it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignStore {
+    /// The store's address, for people.
+    pub location: String,
+    /// The store's credentials and the password of this one claim's backups, encrypted with a key that only masters have.
+    pub sealed: String,
 }
 
 /// The volume that a claim had before its restore.

@@ -35,6 +35,8 @@ pub enum Location {
         /// Its absolute path.
         path: PathBuf,
     },
+    /// No store. A cluster without one needs [`Settings`] all the same once it restores from the store of another.
+    Absent,
 }
 
 impl Location {
@@ -106,6 +108,7 @@ impl fmt::Display for Location {
         match self {
             Self::S3 { endpoint, bucket, prefix, .. } => write!(formatter, "s3://{bucket}/{prefix} at {endpoint}"),
             Self::Directory { path } => path.display().fmt(formatter),
+            Self::Absent => Ok(()),
         }
     }
 }
@@ -229,7 +232,7 @@ impl Default for Policy {
 pub struct Settings {
     /// [`BackupKey::id`].
     pub id: String,
-    /// The store's address, for people.
+    /// The store's address, for people; empty for [`Location::Absent`].
     pub location: String,
     /// The [`Recovery`], encrypted with a key that only masters have (base64). As a Secret, it would give the cluster's
     /// keys to everyone who may read all Secrets.
@@ -266,6 +269,11 @@ impl Settings {
     /// When it cannot be encoded.
     pub fn object(&self) -> Result<Object, objects::Error> {
         crate::unserved_object("BackupStore", &Self::key(), json!({}), json!(self))
+    }
+
+    /// Whether this cluster has a store of its own.
+    pub fn has_store(&self) -> bool {
+        !self.location.is_empty()
     }
 
     /// Whether this cluster writes to the store.

@@ -292,6 +292,7 @@ async fn serve(
         cluster: record.cluster.clone(),
         scratch: options.dir.join(site::SCRATCH),
         is_on_own_disk: false.into(),
+        foreign: None,
     });
     let monitor = health::Monitor::new(
         &options.dir,

@@ -29,6 +29,9 @@ pub use relay::Relay;
 pub fn open(destination: &Destination) -> Result<Box<dyn Bucket>, Error> {
     Ok(match &destination.location {
         Location::Directory { path } => Box::new(directory::Directory(path.clone())),
+        Location::Absent => {
+            return Err(Error::Refused("this cluster has no backup store: see `barque backup enable --help`".into()));
+        }
         Location::S3 { endpoint, region, bucket, prefix } => {
             Box::new(s3::S3::new(endpoint, region, bucket, prefix, destination)?)
         }

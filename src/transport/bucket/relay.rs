@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use backup_model::Destination;
 use backup_model::api::FILES;
 use backup_model::job::Presigned;
 use base::percent::encode;
@@ -26,6 +27,8 @@ const DIRECT_FAILURES_MAX: u32 = 3;
 pub struct Relay {
     client: Client,
     run: String,
+    /// The body of reads: empty, or the store of another cluster.
+    store: Bytes,
     direct: Option<HttpClient>,
     direct_failures: AtomicU32,
     /// Uploads through masters take turns, so that each meets its deadline on a slow link.
@@ -36,7 +39,19 @@ impl Relay {
     /// `run` is the name of a node's run, and empty for an administrator.
     pub fn new(client: Client, run: &str, presigned: Option<Presigned>) -> Self {
         let direct = presigned.map(|presigned| HttpClient::new(presigned.ca));
-        Self { client, run: run.to_owned(), direct, direct_failures: AtomicU32::new(0), upload: Default::default() }
+        Self {
+            client,
+            run: run.to_owned(),
+            store: Bytes::new(),
+            direct,
+            direct_failures: AtomicU32::new(0),
+            upload: Default::default(),
+        }
+    }
+
+    /// Reads the store of another cluster, for an administrator.
+    pub fn to_foreign_store(client: Client, store: &Destination) -> Self {
+        Self { store: serde_json::json!(store).to_string().into(), ..Self::new(client, "", None) }
     }
 
     async fn call(&self, method: Method, query: String, body: Bytes) -> Result<Bytes, Error> {
@@ -97,7 +112,8 @@ impl Files for Relay {
                 direct = Some(client.read(&url, path, range.clone()).await);
             }
             let range = range.map(|range| format!("&offset={}&length={}", range.start, range.end - range.start));
-            let relayed = self.call(Method::GET, format!("path={path}{}", range.unwrap_or_default()), Bytes::new());
+            let relayed =
+                self.call(Method::GET, format!("path={path}{}", range.unwrap_or_default()), self.store.clone());
             self.or_relayed(direct, Box::pin(relayed)).await
         })
     }
@@ -123,7 +139,7 @@ impl Files for Relay {
 
     fn page<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> Pending<'a, Page> {
         let after = after.map(|after| format!("&after={}", encode(after))).unwrap_or_default();
-        Box::pin(self.json(Method::GET, format!("prefix={prefix}{after}"), Bytes::new()))
+        Box::pin(self.json(Method::GET, format!("prefix={prefix}{after}"), self.store.clone()))
     }
 
     fn delete<'a>(&'a self, path: &'a str) -> Pending<'a, ()> {

@@ -12,6 +12,7 @@ mod https;
 mod inheritance;
 mod interruptions;
 mod namespaces;
+mod other_cluster;
 mod restores;
 mod runs;
 mod sequences;

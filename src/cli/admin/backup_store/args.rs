@@ -162,6 +162,9 @@ pub struct RestoreArgs {
     /// Use the newest backups up to this time, which is in UTC unless it has an offset
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub at: Option<Timestamp>,
+    /// Restore from the store of another cluster, which is only read; FILE is that cluster's recovery file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["cancel", "volume"])]
+    pub from: Option<PathBuf>,
     /// Restore beside the original, as a claim or a namespace of this name
     #[arg(long = "as", value_name = "NAME", value_parser = parse_name)]
     pub copy: Option<String>,

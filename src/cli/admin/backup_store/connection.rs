@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use backup_model::api::{ClaimName, Request, STORE};
+use backup_model::api::{ClaimName, ForeignBackups, Request, STORE};
 use backup_model::{Backup, Overview, Record};
+use bucket::Relay;
 use client::{Call, Client};
 use explain::text::printable;
 use http::Method;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::args::ClusterArgs;
+use super::foreign;
 use crate::Error;
 use crate::admin::quorum;
 use crate::insight::request;
@@ -25,11 +27,13 @@ pub struct Connection {
     pub client: Client,
     /// That of the kubeconfig's context.
     namespace: Option<String>,
+    /// The backups of another cluster, which are offered in place of this cluster's.
+    pub foreign: Option<ForeignBackups>,
 }
 
 impl Connection {
     pub fn open(args: &ClusterArgs) -> Result<Self, Error> {
-        request::connect(args.kubeconfig.clone()).map(|(client, namespace)| Self { client, namespace })
+        request::connect(args.kubeconfig.clone()).map(|(client, namespace)| Self { client, namespace, foreign: None })
     }
 
     pub fn claim(&self, namespace: Option<&str>, name: &str) -> ClaimName {
@@ -43,13 +47,13 @@ impl Connection {
     }
 
     pub async fn ask<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
-        self.send(Self::call(&request)).await
+        self.send(Self::call(&self.directed(request))).await
     }
 
     /// `None` if the master is of an older release, which cannot decode the request.
     pub async fn ask_if_known<T: DeserializeOwned>(&self, request: Request) -> Result<Option<T>, Error> {
         let answer = async {
-            match self.client.json(Self::call(&request)).await {
+            match self.client.json(Self::call(&self.directed(request))).await {
                 Err(client::Error::Api { code: 400, .. }) => Ok(None),
                 answer => answer.map(Some).map_err(explain),
             }
@@ -69,7 +73,25 @@ impl Connection {
     }
 
     pub async fn records(&self, claim: &ClaimName) -> Result<Vec<Record>, Error> {
-        self.ask(Request::Records(Some(claim.clone()))).await
+        let request = Request::Records(Some(claim.clone()));
+        let Some(backups) = &self.foreign else { return self.ask(request).await };
+        let own = if self.overview().await?.is_some() { self.ask(request).await? } else { Vec::new() };
+        Ok(foreign::merge_records(backups, claim, own))
+    }
+
+    /// The files of the claims' repositories.
+    pub fn files(&self) -> Relay {
+        match &self.foreign {
+            Some(backups) => Relay::to_foreign_store(self.client.clone(), &backups.recovery.store),
+            None => Relay::new(self.client.clone(), "", None),
+        }
+    }
+
+    fn directed(&self, request: Request) -> Request {
+        match &self.foreign {
+            Some(backups) => foreign::direct(backups, request),
+            None => request,
+        }
     }
 
     async fn send<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {

@@ -5,6 +5,7 @@ mod cancel;
 mod connection;
 mod dump;
 mod enable;
+mod foreign;
 pub(crate) mod list;
 pub(crate) mod overview;
 mod recovery_file;

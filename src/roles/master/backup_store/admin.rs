@@ -10,11 +10,17 @@ use registry::backups;
 use serde_json::{Value, json};
 
 use super::configure::{configure, replace_credentials};
-use super::namespaces::Downloads;
-use super::service::{Opened, Service};
+use super::downloads::Downloads;
+use super::service::{Opened, Service, refused};
+use super::{foreign, namespaces};
 use super::{restores, runs};
 
-pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, request: Request) -> Result<Value, Status> {
+pub(super) async fn answer(service: &Arc<Service>, downloads: &Downloads, request: Request) -> Result<Value, Status> {
+    let (service, request) = match request {
+        Request::Foreign(backups, inner) => (foreign::service_for(service, *backups, &inner).await?, *inner),
+        request => (Arc::clone(service), request),
+    };
+    let service = &service;
     let first_subject = |records: Vec<Record>| json!(records.first().map(|record| &record.subject));
     Ok(match request {
         Request::Configure(wanted) => json!(configure(service, *wanted).await?),
@@ -25,6 +31,9 @@ pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, reque
         }
         Request::Enable(enabled) => {
             let switch = |opened: &mut Opened| {
+                if !opened.settings.has_store() {
+                    return Err(refused("this cluster has no backup store: see `barque backup enable --help`"));
+                }
                 opened.settings.enabled = enabled;
                 Ok(Vec::new())
             };
@@ -50,6 +59,10 @@ pub(super) async fn answer(service: &Arc<Service>, namespaces: &Downloads, reque
         Request::CancelRestore(claim) => {
             first_subject(service.update(&|opened| restores::cancel(opened, &claim)).await?)
         }
-        Request::Namespace(name, at) => json!(namespaces.get(service, name, at).await?),
+        Request::Namespace(name, at) => namespaces::get(service, downloads, name, at).await?,
+        Request::ForeignCatalog(recovery, namespace) => {
+            foreign::catalog(service, downloads, *recovery, namespace).await?
+        }
+        Request::Foreign(..) => return Err(Status::bad_request("a request names two stores")),
     })
 }

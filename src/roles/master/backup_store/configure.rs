@@ -137,7 +137,8 @@ fn choose_key(
     if let Some(other) = owner.filter(|owner| founded_as(&owner.cluster) != founded_as(cluster)) {
         return Err(format!(
             "{location} belongs to another cluster ({}). For this cluster's backups, choose another prefix and another \
-             recovery file. To restore that whole cluster, run `barque init --restore FILE` on a new machine",
+             recovery file. To bring a namespace from that store here, run `barque restore namespace/NAME --from FILE` \
+             with its recovery file. To restore that whole cluster, run `barque init --restore FILE` on a new machine",
             other.cluster
         ));
     }
@@ -152,7 +153,11 @@ fn choose_key(
                 "{location} has backups with another key: pass their recovery file, or choose another prefix"
             ));
         }
-        None => BackupKey::new(base::random::bytes()),
+        None => match current {
+            // With another key, the records of restores from other clusters' stores would be dropped.
+            Some(unused) if unused.store.location == Location::Absent => unused.key.clone(),
+            _ => BackupKey::new(base::random::bytes()),
+        },
     };
     if wanted.existing.as_ref().is_some_and(|file| file.key != key) {
         return Err(
@@ -178,7 +183,7 @@ fn check_replaceable(state: &State) -> Result<(), Status> {
 
 /// Replaces the credentials, if the new ones work.
 pub(super) async fn replace_credentials(service: &Service, credentials: Credentials) -> Result<Recovery, Status> {
-    let Opened { mut recovery, settings, state } = service.open().await?;
+    let Opened { mut recovery, settings, state, .. } = service.open().await?;
     check_level_for(&state, Some(&credentials))?;
     if let Location::Directory { .. } = recovery.store.location {
         return Err(refused("the store is a directory, which has no credentials"));

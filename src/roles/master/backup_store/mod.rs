@@ -4,6 +4,8 @@
 mod admin;
 mod catalog;
 mod configure;
+mod downloads;
+mod foreign;
 mod leader;
 mod namespaces;
 mod nodes;
@@ -35,12 +37,12 @@ pub(crate) use service::Service;
 /// The answers to the paths of [`backup_model::api`].
 pub(crate) struct Api {
     service: Arc<Service>,
-    namespaces: namespaces::Downloads,
+    downloads: downloads::Downloads,
 }
 
 impl Api {
     pub fn new(service: Arc<Service>) -> Self {
-        Self { service, namespaces: namespaces::Downloads::default() }
+        Self { service, downloads: downloads::Downloads::default() }
     }
 
     /// The store in this master's status; `None` if none was configured.
@@ -54,9 +56,12 @@ impl Api {
     pub async fn answer(&self, request: StoreRequest<'_>) -> Result<Bytes, Status> {
         let (service, run) = (&self.service, request.query.get("run").unwrap_or_default());
         let answer = match (request.path, request.method, request.node) {
+            (FILES, &Method::GET, None) if !request.body.is_empty() => {
+                return nodes::foreign_files(&decode(&request.body)?, &request).await;
+            }
             (FILES, ..) => return nodes::files(service, &request).await,
             (STORE, &Method::GET, None) => json!(registry::backups::overview(&service.state().await?)),
-            (STORE, &Method::POST, None) => admin::answer(service, &self.namespaces, decode(&request.body)?).await?,
+            (STORE, &Method::POST, None) => admin::answer(service, &self.downloads, decode(&request.body)?).await?,
             (RUNS, &Method::GET, Some(node)) => json!(nodes::assignment(service, node, run).await?),
             (RUNS, &Method::POST, Some(node)) => json!(service.report(node, run, decode(&request.body)?).await?),
             _ => return Err(Status::new(405, "MethodNotAllowed", "this caller cannot use this method here")),

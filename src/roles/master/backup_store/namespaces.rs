@@ -2,66 +2,34 @@
 //! keys do not reach the administrator's computer.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use backup_model::Subject;
 use backup_model::api::NamespaceBackup;
 use jiff::Timestamp;
 use objects::{Key, Status};
-use serde_json::Value;
+use serde_json::{Value, json};
 use state::State;
-use tokio::sync::Mutex;
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
+use super::downloads::Downloads;
 use super::service::{Service, refused};
 use super::state_files::StateFiles;
 
-/// How long one request waits. A download outlasts it.
-const WAIT: Duration = Duration::from_secs(10);
-/// A download for which nobody has asked for this long is given up.
-const ABANDONED_AFTER: Duration = Duration::from_secs(15);
-
-/// At most one download, because it loads a whole state.
-#[derive(Default)]
-pub(super) struct Downloads(Mutex<Option<Download>>);
-
-struct Download {
-    wanted: (String, Option<Timestamp>),
-    asked: Instant,
-    task: JoinHandle<Result<NamespaceBackup, Status>>,
-}
-
-impl Downloads {
-    /// `None` if the caller has to ask again.
-    pub async fn get(
-        &self,
-        service: &Arc<Service>,
-        name: String,
-        at: Option<Timestamp>,
-    ) -> Result<Option<NamespaceBackup>, Status> {
-        let (mut slot, wanted) = (self.0.lock().await, (name.clone(), at));
-        if let Some(abandoned) = slot.take_if(|download| download.asked.elapsed() > ABANDONED_AFTER) {
-            abandoned.task.abort();
-        }
-        let download = slot.get_or_insert_with(|| {
-            let task = tokio::spawn(find(Arc::clone(service), name, at));
-            Download { wanted: wanted.clone(), asked: Instant::now(), task }
-        });
-        if download.wanted != wanted {
-            return Ok(None);
-        }
-        let finished = tokio::time::timeout(WAIT, &mut download.task).await;
-        download.asked = Instant::now();
-        let Ok(result) = finished else { return Ok(None) };
-        *slot = None;
-        result.map_err(Status::internal)?.map(Some)
-    }
+/// The [`NamespaceBackup`] as of a time; null if the caller has to ask again.
+pub(super) async fn get(
+    service: &Arc<Service>,
+    downloads: &Downloads,
+    name: String,
+    at: Option<Timestamp>,
+) -> Result<Value, Status> {
+    let store = service.foreign.as_ref().map(|foreign| foreign.recovery.key.id());
+    let download = format!("namespace {name} as of {at:?} in {store:?}");
+    let service = Arc::clone(service);
+    downloads.get(download, Box::pin(async move { Ok(json!(find(service, name, at).await?)) })).await
 }
 
 async fn find(service: Arc<Service>, name: String, at: Option<Timestamp>) -> Result<NamespaceBackup, Status> {
     let opened = service.open().await?;
-    for backup in opened.record(&Subject::STATE)?.backups.iter().rev().filter(|backup| backup.is_as_of(at)) {
+    for backup in opened.source(&Subject::STATE)?.backups.iter().rev().filter(|backup| backup.is_as_of(at)) {
         let failed = |reason: String| {
             refused(format!("failed to read the backup of {:.0}: {reason}. --at selects an earlier one", backup.time))
         };

@@ -3,8 +3,8 @@
 use apiserver::StoreRequest;
 use backup_model::api::{Assignment, FILE_BYTES_MAX, is_repository_file};
 use backup_model::job::Presigned;
-use backup_model::{Run, Subject, Task};
-use bucket::Checksum;
+use backup_model::{Destination, Location, Record, RepositoryRef, Run, Subject, Task};
+use bucket::{Bucket, Checksum};
 use bytes::Bytes;
 use http::Method;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -12,7 +12,40 @@ use objects::Status;
 use placement::claims;
 use serde_json::json;
 
+use super::sealed;
 use super::service::{Opened, Service, refused, store_error};
+
+/// Where the repository of a run is.
+struct RunStore {
+    store: Destination,
+    repository: RepositoryRef,
+    /// Whether the node may get presigned URLs.
+    presigns: bool,
+}
+
+impl RunStore {
+    fn of(service: &Service, opened: &Opened, record: &Record) -> Result<Self, Status> {
+        let task = record.run.as_ref().ok_or_else(|| refused("the run has ended or was revoked"))?.task;
+        let (subject, generation) = record.repository_for(task);
+        if task == Task::Restore
+            && let Some(foreign) = record.restore.as_ref().and_then(|restore| restore.foreign.as_ref())
+        {
+            let (store, password) = sealed::open_foreign(&service.seal, foreign)?;
+            // A restore gets URLs only for reading, which is safe on every server.
+            let presigns = matches!(store.location, Location::S3 { .. });
+            return Ok(Self {
+                store,
+                repository: RepositoryRef { subject: subject.clone(), generation, password },
+                presigns,
+            });
+        }
+        Ok(Self {
+            store: opened.recovery.store.clone(),
+            repository: opened.recovery.key.repository(subject, generation),
+            presigns: opened.settings.conditional_writes,
+        })
+    }
+}
 
 /// What a node needs for its run.
 pub(super) async fn assignment(service: &Service, node: &str, run: &str) -> Result<Assignment, Status> {
@@ -32,7 +65,7 @@ pub(super) async fn assignment(service: &Service, node: &str, run: &str) -> Resu
         Task::Restore => record.restore.as_ref().map(|restore| &restore.backup),
         Task::Drill | Task::Prune => record.backups.last(),
     };
-    let (subject, generation) = record.repository_for(*task);
+    let source = RunStore::of(service, &opened, &record)?;
     Ok(Assignment {
         task: *task,
         started: *started,
@@ -41,31 +74,34 @@ pub(super) async fn assignment(service: &Service, node: &str, run: &str) -> Resu
         volume: volume.to_owned(),
         requested_bytes: claim.as_deref().map(claims::requested_bytes),
         skips_damaged: record.restore.as_ref().is_some_and(|restore| restore.skips_damaged),
-        repository: opened.recovery.key.repository(subject, generation),
+        repository: source.repository,
         backup: backup.cloned(),
-        presigned: opened.settings.conditional_writes.then_some(Presigned { ca: opened.recovery.store.ca }),
+        presigned: source.presigns.then_some(Presigned { ca: source.store.ca }),
     })
 }
 
 /// Lists, reads, creates or presigns a file.
 pub(super) async fn files(service: &Service, request: &StoreRequest<'_>) -> Result<Bytes, Status> {
-    let (opened, query) = (service.open().await?, &request.query);
-    let (prefix, method) = (query.get("prefix"), request.method);
-    let path = prefix.or(query.get("path")).unwrap_or_default();
-    let creates = method == Method::PUT || query.get("method") == Some("PUT");
-    let file = authorize(&opened, request, path, creates)?;
-    let bucket = opened.bucket()?;
-    let answer = match *method {
-        Method::GET if prefix.is_some() && ["keys/", "index/", "snapshots/", "data/"].contains(&file) => {
-            json!(bucket.page(path, query.get("after")).await.map_err(store_error)?)
+    let opened = service.open().await?;
+    let query = &request.query;
+    let path = path_of(request);
+    let creates = request.method == Method::PUT || query.get("method") == Some("PUT");
+    let (file, bucket, presigns) = match request.node {
+        Some(node) => {
+            let record = opened.record_of_run(node, query.get("run").unwrap_or_default())?;
+            let RunStore { store, repository, presigns } = RunStore::of(service, &opened, &record)?;
+            let may_create = record.run.as_ref().is_some_and(|run| run.task == Task::Backup);
+            match path.strip_prefix(&format!("{}/", repository.path())) {
+                Some(file) if may_create || !creates => (file, bucket::open(&store).map_err(store_error)?, presigns),
+                _ => return Err(forbidden(path)),
+            }
         }
+        None if creates => return Err(forbidden(path)),
+        None => (file_of_any_claim(path)?, opened.bucket()?, opened.settings.conditional_writes),
+    };
+    let answer = match *request.method {
+        Method::GET => return read(&*bucket, request, file).await,
         _ if !is_repository_file(file) => return Err(forbidden(path)),
-        Method::GET => {
-            let number = |name| query.number::<u32>(name).map(|it| it.map(u64::from)).map_err(Status::bad_request);
-            let range = number("offset")?.zip(number("length")?);
-            let range = range.map(|(offset, length)| offset..offset + length.clamp(1, FILE_BYTES_MAX as u64));
-            return bucket.read(path, range).await.map_err(store_error);
-        }
         Method::PUT => {
             if file.starts_with("snapshots/") {
                 service.check_owner(&opened).await?;
@@ -75,7 +111,7 @@ pub(super) async fn files(service: &Service, request: &StoreRequest<'_>) -> Resu
         // A URL outlives its run. A pack is harmless without an index, which a master has to write.
         Method::POST if file.starts_with("data/") => {
             let checksum = query.get("md5").and_then(Checksum::parse);
-            if !opened.settings.conditional_writes {
+            if !presigns {
                 json!(null)
             } else if creates {
                 json!(bucket.presign_create(path, checksum.as_ref()))
@@ -88,18 +124,38 @@ pub(super) async fn files(service: &Service, request: &StoreRequest<'_>) -> Resu
     Ok(answer.to_string().into())
 }
 
-/// Returns the path within its repository. An administrator may read the repositories of all claims.
-fn authorize<'a>(opened: &Opened, request: &StoreRequest<'_>, path: &'a str, creates: bool) -> Result<&'a str, Status> {
-    let Some(node) = request.node else {
-        let is_plain = path.starts_with("claims/") && !path.contains("..") && !creates;
-        return path.splitn(6, '/').nth(5).filter(|_| is_plain).ok_or_else(|| forbidden(path));
-    };
-    let record = opened.record_of_run(node, request.query.get("run").unwrap_or_default())?;
-    let task = record.run.as_ref().map(|run| run.task).filter(|task| *task == Task::Backup || !creates);
-    let root = task
-        .map(|task| record.repository_for(task))
-        .map(|(subject, generation)| format!("{}/{generation}/", subject.path()));
-    root.and_then(|root| path.strip_prefix(&root)).ok_or_else(|| forbidden(path))
+/// Lists or reads a file in the store of another cluster, for an administrator.
+pub(super) async fn foreign_files(store: &Destination, request: &StoreRequest<'_>) -> Result<Bytes, Status> {
+    let bucket = bucket::open(store).map_err(store_error)?;
+    read(&*bucket, request, file_of_any_claim(path_of(request))?).await
+}
+
+/// Lists or reads `file`, which is the request's path within its repository.
+async fn read(bucket: &dyn Bucket, request: &StoreRequest<'_>, file: &str) -> Result<Bytes, Status> {
+    let query = &request.query;
+    let path = path_of(request);
+    if query.get("prefix").is_some() && ["keys/", "index/", "snapshots/", "data/"].contains(&file) {
+        return Ok(json!(bucket.page(path, query.get("after")).await.map_err(store_error)?).to_string().into());
+    }
+    if !is_repository_file(file) {
+        return Err(forbidden(path));
+    }
+    let number = |name| query.number::<u32>(name).map(|it| it.map(u64::from)).map_err(Status::bad_request);
+    let range = number("offset")?.zip(number("length")?);
+    let range = range.map(|(offset, length)| offset..offset + length.clamp(1, FILE_BYTES_MAX as u64));
+    bucket.read(path, range).await.map_err(store_error)
+}
+
+fn path_of<'a>(request: &'a StoreRequest<'_>) -> &'a str {
+    request.query.get("prefix").or(request.query.get("path")).unwrap_or_default()
+}
+
+/// Returns a path within its repository. An administrator may read the repositories of all claims.
+fn file_of_any_claim(path: &str) -> Result<&str, Status> {
+    match path.splitn(6, '/').nth(5) {
+        Some(file) if path.starts_with("claims/") && !path.contains("..") => Ok(file),
+        _ => Err(forbidden(path)),
+    }
 }
 
 fn forbidden(path: &str) -> Status {

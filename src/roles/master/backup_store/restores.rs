@@ -15,6 +15,7 @@ use scheduler::NewVolume;
 use state::State;
 use state::level::CHECKED_RESTORES;
 
+use super::sealed;
 use super::service::{Opened, Service, refused};
 
 /// Returns for each restore why it cannot begin: for lack of size, quota, capacity, or a node for its pods.
@@ -62,7 +63,7 @@ fn new_volume(
     if request.skips_damaged {
         require_level(&opened.state, "--skip-damaged")?;
     }
-    let source = opened.record(&request.source)?;
+    let source = opened.source(&request.source)?;
     let backup = find_backup(&source, &request.snapshot)?;
     let stored = opened.state.get(&Key::new("persistentvolumeclaims", namespace, name));
     let mut is_in_progress = false;
@@ -103,13 +104,12 @@ pub(super) async fn begin(service: &Service, wanted: RestoreRequest) -> Result<V
             return Err(refused(reason));
         }
     }
-    service.update(&|opened| record_beginning(opened, &wanted)).await
+    service.update(&|opened| record_beginning(service, opened, &wanted)).await
 }
 
-fn record_beginning(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>, Status> {
+fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Record>, Status> {
     let (subject, claim) = find_claim(&opened.state, &wanted.target)?;
     let mut target = opened.record(&subject)?;
-    let mut source = opened.record(&wanted.source)?;
     if wanted.skips_damaged {
         require_level(&opened.state, "--skip-damaged")?;
     }
@@ -118,9 +118,15 @@ fn record_beginning(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Reco
     {
         return Ok(vec![target]);
     }
+    // A command follows a restore from another store than its own, and leaves it as it is.
+    if wanted.resumes && target.restore.as_ref().is_some_and(|it| it.foreign.is_some() != opened.foreign.is_some()) {
+        return Ok(vec![target]);
+    }
+    let mut source = opened.source(&wanted.source)?;
     let backup = find_backup(&source, &wanted.snapshot)?.clone();
     // A claim that replaces a deleted one continues its backups, unless it has some of its own.
     if opened.state.level() >= state::level::BACKUP_RUNS
+        && opened.foreign.is_none()
         && source.subject != subject
         && source.subject.claim_key() == subject.claim_key()
         && target.backups.is_empty()
@@ -151,7 +157,12 @@ fn record_beginning(opened: &Opened, wanted: &RestoreRequest) -> Result<Vec<Reco
             Restore { size, skips_damaged, ..restore }
         }
     };
-    target.restore = Some(restore);
+    if opened.foreign.is_some() {
+        let foreign = sealed::seal_foreign(&service.seal, &opened.recovery, &source.subject)?;
+        target.restore = Some(Restore { foreign: Some(foreign), ..restore });
+        return Ok(vec![target]);
+    }
+    target.restore = Some(Restore { foreign: None, ..restore });
     source.restores += 1;
     let other = (source.subject != target.subject).then_some(source);
     Ok([target].into_iter().chain(other).collect())

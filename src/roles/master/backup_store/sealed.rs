@@ -1,22 +1,48 @@
-//! Encryption of the store's credentials and key in the state.
+//! Encryption of a store's credentials and keys in the state.
 
-use backup_model::{Recovery, Settings};
+use backup_model::restore::ForeignStore;
+use backup_model::{Destination, Recovery, Secret, Settings, Subject};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use identity::Seal;
 use objects::Status;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 const CONTEXT: &str = "backup-store";
+const FOREIGN_CONTEXT: &str = "foreign-backup-store";
 
 /// The value of [`Settings::sealed`].
 pub(crate) fn seal(seal: &Seal, recovery: &Recovery) -> Result<String, Status> {
-    let plain = serde_json::to_vec(recovery).map_err(Status::internal)?;
-    Ok(STANDARD.encode(seal.seal(CONTEXT, &plain).map_err(Status::internal)?))
+    encrypt(seal, CONTEXT, recovery)
 }
 
 /// The inverse of [`seal`].
 pub(crate) fn open(seal: &Seal, settings: &Settings) -> Result<Recovery, Status> {
-    let plain = STANDARD.decode(&settings.sealed).ok().and_then(|sealed| seal.open(CONTEXT, &sealed).ok());
-    let recovery = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
-    recovery.ok_or_else(|| Status::unavailable("failed to decrypt the backup store's credentials on this master"))
+    decrypt(seal, CONTEXT, &settings.sealed)
+        .ok_or_else(|| Status::unavailable("failed to decrypt the backup store's credentials on this master"))
+}
+
+/// What a restore keeps of another cluster's recovery file: enough to read the backups of one subject.
+pub(super) fn seal_foreign(seal: &Seal, recovery: &Recovery, subject: &Subject) -> Result<ForeignStore, Status> {
+    let sealed = encrypt(seal, FOREIGN_CONTEXT, &(&recovery.store, recovery.key.password(subject)))?;
+    Ok(ForeignStore { location: recovery.store.location.to_string(), sealed })
+}
+
+/// The store and the password of [`seal_foreign`].
+pub(super) fn open_foreign(seal: &Seal, foreign: &ForeignStore) -> Result<(Destination, Secret), Status> {
+    decrypt(seal, FOREIGN_CONTEXT, &foreign.sealed).ok_or_else(|| {
+        let message = "the cluster's keys were replaced since this restore began: repeat `barque restore` with --from";
+        Status::new(424, "StoreRefused", message)
+    })
+}
+
+fn encrypt(seal: &Seal, context: &str, value: &impl Serialize) -> Result<String, Status> {
+    let plain = serde_json::to_vec(value).map_err(Status::internal)?;
+    Ok(STANDARD.encode(seal.seal(context, &plain).map_err(Status::internal)?))
+}
+
+fn decrypt<T: DeserializeOwned>(seal: &Seal, context: &str, sealed: &str) -> Option<T> {
+    let plain = seal.open(context, &STANDARD.decode(sealed).ok()?).ok()?;
+    serde_json::from_slice(&plain).ok()
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use backup_model::api::{Report, parse_run_name};
+use backup_model::api::{ForeignBackups, Report, parse_run_name};
 use backup_model::{JobError, Outcome, Owner, Ownership, Record, Recovery, Settings, Subject, Task, Withdrawal};
 use bucket::Bucket;
 use identity::Seal;
@@ -30,13 +30,18 @@ pub(crate) struct Service {
     pub scratch: PathBuf,
     /// Whether the store was a directory on this master's disk when [`Self::check_owner`] last reached it.
     pub is_on_own_disk: AtomicBool,
+    /// The backups from which one request restores, in place of this cluster's.
+    pub foreign: Option<Arc<ForeignBackups>>,
 }
 
 /// The store as of one state.
 pub(super) struct Opened {
     pub state: State,
     pub settings: Settings,
+    /// That of the other cluster, if `foreign` is set.
     pub recovery: Recovery,
+    /// As [`Service::foreign`].
+    pub foreign: Option<Arc<ForeignBackups>>,
 }
 
 impl Opened {
@@ -46,6 +51,13 @@ impl Opened {
 
     pub fn record(&self, subject: &Subject) -> Result<Record, Status> {
         backups::record(&self.state, &self.settings, subject).map_err(Status::internal)
+    }
+
+    /// The record with the backups of a subject that is restored from.
+    pub fn source(&self, subject: &Subject) -> Result<Record, Status> {
+        let Some(foreign) = &self.foreign else { return self.record(subject) };
+        let found = foreign.records.iter().find(|record| record.subject == *subject);
+        found.cloned().ok_or_else(|| refused(format!("{} has no backup of {subject}", foreign.recovery.store.location)))
     }
 
     /// The record that has the run of this name and executor, unless that run was cancelled.
@@ -72,9 +84,18 @@ impl Service {
 
     pub(super) async fn open(&self) -> Result<Opened, Status> {
         let state = self.state().await?;
+        if let Some(foreign) = &self.foreign {
+            let settings = backups::settings(&state).unwrap_or_default();
+            return Ok(Opened {
+                state,
+                settings,
+                recovery: foreign.recovery.clone(),
+                foreign: Some(Arc::clone(foreign)),
+            });
+        }
         let missing = || refused("this cluster has no backup store: see `barque backup enable --help`");
         let settings = backups::settings(&state).ok_or_else(missing)?;
-        Ok(Opened { recovery: sealed::open(&self.seal, &settings)?, state, settings })
+        Ok(Opened { recovery: sealed::open(&self.seal, &settings)?, state, settings, foreign: None })
     }
 
     /// Writes objects on the condition that they are as in `state`. Returns false if one has changed.
@@ -139,7 +160,8 @@ impl Service {
                     }
                     // Later backups must not share data with one that a restore has found damaged.
                     let is_damage = matches!(result, Ok(Outcome::Salvaged(_)) | Err(JobError { is_damage: true, .. }));
-                    if task == Some(Task::Restore) && is_damage {
+                    let is_own = record.restore.as_ref().is_none_or(|restore| restore.foreign.is_none());
+                    if task == Some(Task::Restore) && is_damage && is_own {
                         let (source, damaged) = record.repository_for(Task::Restore);
                         if *source != record.subject {
                             other = Some(opened.record(source)?);

@@ -41,6 +41,10 @@ pub async fn undelete_claim(connection: &Connection, claim: &ClaimName) -> Optio
 
 /// `None` if the journal has no such deletion. No failure of this advice stops a restore.
 async fn ask_undelete(connection: &Connection, object: String, namespace: Option<&str>) -> Option<Restoration> {
+    // What was deleted here is no later version of another cluster's backup.
+    if connection.foreign.is_some() {
+        return None;
+    }
     let request = explain::undelete::Request { object, namespace: namespace.map(str::to_owned), ..Default::default() };
     Box::pin(undelete::ask(&connection.client, &request)).await.ok()
 }
@@ -67,7 +71,7 @@ pub async fn omitted_claims(
             newest.insert(&one.subject.name, one);
         }
     }
-    if newest.is_empty() {
+    if newest.is_empty() || connection.foreign.is_some() {
         return Ok(Vec::new());
     }
     let states: Vec<Record> = connection.ask(Request::Records(None)).await?;

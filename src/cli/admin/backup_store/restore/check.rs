@@ -92,7 +92,7 @@ async fn check_claim(
     let is_suspect = backup.generation < record.generation && matches!(args.target, Target::Claim(_));
     let found = read(connection, record, backup, is_suspect && has_volume && !args.skip_damaged).await?;
     let is_damaged = found.as_ref().map_or_else(|it| it.is_damage, |it| it.damage.is_some() || it.has_rebuilt_index);
-    if is_damaged && !args.dry_run {
+    if is_damaged && !args.dry_run && connection.foreign.is_none() {
         connection.ask_if_known::<()>(Request::ReportDamage(record.subject.clone(), backup.generation)).await?;
     }
     let unreadable = |error: JobError| {
@@ -156,17 +156,18 @@ async fn read(
 ) -> Result<Result<Output, JobError>, Error> {
     let password = connection.ask(Request::Password(record.subject.clone())).await?;
     let source = RepositoryRef { subject: record.subject.clone(), generation: backup.generation, password };
-    let client = connection.client.clone();
+    let for_check = connection.files();
+    let for_salvage = connection.files();
     let runtime = tokio::runtime::Handle::current();
-    let execute = move |operation| {
-        let files = Box::new(Relay::new(client.clone(), "", None));
+    let execute = move |files: Relay, operation| {
+        let files = Box::new(files);
         repository::execute(files, &source, operation, Box::new(std::io::empty()), (runtime.clone(), &Arc::default()))
     };
     let snapshot = backup.snapshot.clone();
     let job = move || -> Result<Output, JobError> {
-        let mut found = execute(Operation::Check { snapshot: snapshot.clone() })?;
+        let mut found = execute(for_check, Operation::Check { snapshot: snapshot.clone() })?;
         if reads_data {
-            found.damage = execute(Operation::Salvage { snapshot, target: None })?.damage;
+            found.damage = execute(for_salvage, Operation::Salvage { snapshot, target: None })?.damage;
         }
         Ok(found)
     };

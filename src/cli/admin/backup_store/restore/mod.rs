@@ -7,6 +7,7 @@ mod deleted;
 mod existing;
 mod follow;
 mod namespace;
+mod other_cluster;
 mod plan;
 mod way_back;
 
@@ -29,7 +30,7 @@ use crate::{Error, progress};
 /// Runs the command.
 pub async fn run(args: RestoreArgs) -> Result<(), Error> {
     check_flags(&args)?;
-    let connection = &Connection::open(&args.cluster)?;
+    let connection = &Box::pin(other_cluster::connect(&args)).await?;
     let claim = |name: &str| connection.claim(args.namespace.as_deref(), name);
     if let (Target::Claim(name), Some(volume)) = (&args.target, &args.volume) {
         return Box::pin(way_back::run(connection, claim(name), volume, &args)).await;
@@ -41,6 +42,7 @@ pub async fn run(args: RestoreArgs) -> Result<(), Error> {
         Target::Node(name) => claims::of_node(connection, name, args.at).await?,
         Target::Namespace(name) => namespace::plan(connection, name, &args).await?,
     };
+    other_cluster::adapt(connection, &mut plan);
     Box::pin(check::run(connection, &mut plan, &args)).await?;
     let ways_back = way_back::commands(connection, &plan).await?;
     print!("{}", plan.lines.iter().map(|line| paragraph("", &printable(line))).collect::<String>());

@@ -97,6 +97,10 @@ impl Backups {
         }
         match stored {
             Some(stored) if schedule::is_obsolete(&record) => draft.forget(stored),
+            // The claim was restored from another cluster's store, and no prune will ever end its record.
+            Some(stored) if !settings.has_store() && record.deleted.is_some() && record.backups.is_empty() => {
+                draft.forget(stored)
+            }
             Some(stored) if stored.decode::<Record>()? == record => draft.require_unchanged(stored),
             Some(stored) => draft.replace(stored, record.object()?),
             None => draft.record(key.clone(), record.object()?),

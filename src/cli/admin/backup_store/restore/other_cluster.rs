@@ -1,0 +1,70 @@
+//! `barque restore --from`: a namespace or a claim from the store of another cluster.
+
+use backup_model::api::{ForeignBackups, Request};
+use backup_model::{Record, Recovery, restore};
+use serde_json::json;
+
+use super::plan::Plan;
+use crate::Error;
+use crate::admin::backup_store::args::{RestoreArgs, Target};
+use crate::admin::backup_store::connection::{Connection, POLL_INTERVAL, refused};
+use crate::admin::backup_store::recovery_file;
+use crate::progress::Progress;
+
+/// Connects to the cluster. With `--from`, the connection offers the other store's backups in place of the cluster's.
+pub async fn connect(args: &RestoreArgs) -> Result<Connection, Error> {
+    let mut connection = Connection::open(&args.cluster)?;
+    let Some(file) = &args.from else { return Ok(connection) };
+    let namespace = match &args.target {
+        Target::Namespace(name) => name.clone(),
+        Target::Claim(name) => connection.claim(args.namespace.as_deref(), name).namespace,
+        _ => return Err(Error::Usage("--from applies only to pvc/NAME and namespace/NAME".into())),
+    };
+    let recovery = recovery_file::read("recovery file", file, Recovery::parse)?;
+    let records = read_catalog(&connection, &recovery, &namespace).await?;
+    if let Target::Claim(name) = &args.target
+        && !records.iter().any(|record| record.subject.name == *name && !record.backups.is_empty())
+    {
+        let location = &recovery.store.location;
+        return Err(refused(format!("{location} has no backup of claim {namespace}/{name}: check its name and -n")));
+    }
+    connection.foreign = Some(ForeignBackups { recovery, records });
+    Ok(connection)
+}
+
+async fn read_catalog(connection: &Connection, recovery: &Recovery, namespace: &str) -> Result<Vec<Record>, Error> {
+    let mut progress = Progress::new();
+    progress.begin("Reading the other cluster's catalog");
+    loop {
+        let request = Request::ForeignCatalog(Box::new(recovery.clone()), namespace.to_owned());
+        match connection.ask_if_known::<Option<Vec<Record>>>(request).await? {
+            Some(Some(records)) => {
+                progress.done();
+                return Ok(records);
+            }
+            Some(None) => tokio::time::sleep(POLL_INTERVAL).await,
+            None => return Err(refused("--from needs newer masters, and `barque upgrade finish`")),
+        }
+    }
+}
+
+/// Keeps the restored objects from repeating the work of the other cluster, which may still run.
+pub fn adapt(connection: &Connection, plan: &mut Plan) {
+    let Some(ForeignBackups { recovery, .. }) = &connection.foreign else { return };
+    let source =
+        format!("The backups are of cluster {}. Its store {} is only read.", recovery.cluster, recovery.store.location);
+    plan.lines.insert(0, source);
+    for step in plan.objects.steps.iter_mut().filter(|step| step.manifest.is_object()) {
+        let name = &step.object.name;
+        if step.object.resource == "cronjobs.batch" && restore::suspend(&mut step.manifest) {
+            plan.lines.push(format!("CronJob {name} is suspended until `barque restore cronjobs`, unless it exists."));
+        }
+        if step.object.resource == "jobs.batch" {
+            step.manifest["spec"]["suspend"] = json!(true);
+            plan.lines.push(format!("Job {name} would run twice, and is suspended unless it exists."));
+        }
+    }
+    if plan.objects.steps.iter().any(|step| step.object.kind == "Secret") {
+        plan.lines.push("The pods get that cluster's Secrets, and can use the same outside services.".to_owned());
+    }
+}
