@@ -4,6 +4,7 @@ use std::path::Path;
 
 use harness::s3::{self, S3Server};
 use harness::{Cluster, Shape};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::{require, until};
@@ -139,7 +140,14 @@ fn host_path_claim_with_more_files_than_a_usual_volume_has_inodes_is_drilled_and
     };
     has_files("10000");
     administer("backup now pvc/files");
-    assert!(!administer("backup drill pvc/files").contains("read only"));
+    // A drill writes only if a fifth of its disk stays free, and this machine's may be fuller.
+    let scratch = cluster.dir().join("node-1/agent/volumes/scratch");
+    until("no scratch directory", || scratch.read_dir().expect("a directory").next().is_none());
+    mount(Some("scratch"), &scratch, Some("tmpfs"), MsFlags::empty(), Some("size=1g")).expect("a mount");
+    let drilled = cluster.administer("backup drill pvc/files");
+    until("the drill's clean-up", || scratch.read_dir().expect("a directory").next().is_none());
+    umount2(&scratch, MntFlags::MNT_DETACH).expect("an unmount");
+    assert!(!drilled.expect("a drill").contains("read only"));
     inside(&cluster, "echo later > /files/later");
     let output = administer("restore pvc/files");
     has_files("10000");
