@@ -38,7 +38,7 @@ pub struct Cluster {
     pub writers: Vec<usize>,
     /// Whether the volume stays mounted after its pods have ended.
     pub stays_mounted: bool,
-    /// What the links between the nodes let through.
+    /// The packets that the links between the nodes let through.
     pub path: Path,
     /// How often a secondary has started a comparison of all blocks from the beginning.
     pub resets: usize,

@@ -45,7 +45,7 @@ pub enum DiskHealth {
     BadBlock,
 }
 
-/// What a link between two nodes lets through.
+/// The packets that a link between two nodes lets through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Path {
     Nothing,
@@ -92,7 +92,7 @@ pub struct Machine {
     hung_since: Option<Duration>,
 }
 
-/// What an agent forgets when it dies.
+/// The state that an agent loses when it dies.
 #[derive(Default)]
 struct Memory {
     link: Link,

@@ -23,7 +23,7 @@ const RECOVERY_TICKS: u32 = 1_000;
 const GRACE_TICKS: u32 = 15;
 /// What a tick is to the leader. Its clock is this fast so that replicas are often rebuilt.
 const TICK: Duration = Duration::from_secs(5);
-/// What a tick is to a node.
+/// The length of a tick on a node.
 const NODE_TICK: Duration = Duration::from_secs(1);
 const MESSAGES_MAX: usize = 12;
 

@@ -39,7 +39,7 @@ fn printed_command_undoes_a_restore_unless_the_former_data_is_gone() {
     assert_eq!(shop.read("shop", CLAIM), "after the restore");
 
     // The node has needed the space.
-    until("the volume to be put away", || fs::remove_dir_all(data.trim_end_matches("/data")));
+    until("the deletion of the volume", || fs::remove_dir_all(data.trim_end_matches("/data")));
     let pod = || shop.kubectl("get pod db-0 -o jsonpath={.metadata.uid},{.metadata.deletionTimestamp}");
     let before = pod();
     shop.refused(&back, "has not found the data");
