@@ -89,7 +89,10 @@ fn restore_from_another_store_fails_with_the_cause_and_continues_after_a_replace
     staging.ok("keys replace --finish");
     staging.apply(&super::pod(CLAIM, CLAIM));
     until("the failure", || staging.subject(CLAIM)["failures"].to_string().contains("with --from"));
+    // A restore waits for the deletion of a pod that no controller would recreate.
+    staging.kubectl(&format!("delete pod {CLAIM}"));
     staging.ok(&command);
+    staging.apply(&super::pod(CLAIM, CLAIM));
     staging.await_pod("shop", CLAIM);
     assert_eq!(staging.read("shop", CLAIM), "first");
 }
