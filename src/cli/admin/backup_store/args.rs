@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use backup_model::text::parse_time;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use jiff::Timestamp;
 use objects::quantity::Quantity;
 
@@ -152,6 +152,7 @@ pub struct DumpArgs {
 
 /// `barque restore`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("elsewhere").args(["copy", "from"]).multiple(true)))]
 pub struct RestoreArgs {
     /// pvc/NAME; namespace/NAME; node/NAME, for the claims of a lost node; or cronjobs, to resume those that a restore has suspended
     #[arg(value_parser = parse_target)]
@@ -175,7 +176,7 @@ pub struct RestoreArgs {
     #[arg(long)]
     pub without_data: bool,
     /// Create and start the objects of a namespace's copy even if they point to the original
-    #[arg(long, requires = "copy")]
+    #[arg(long, requires = "elsewhere")]
     pub keep_references: bool,
     /// Restore a claim that was restored within a week, or from the same backup
     #[arg(long)]

@@ -19,6 +19,18 @@ const DERIVED: [&str; 5] =
 
 /// The steps for the objects of a namespace, each with its resource. Claims come back unbound.
 pub fn from_backup(objects: &[(String, Value)], copy: Option<&CopyOptions<'_>>) -> Restoration {
+    restoration(objects, copy, copy::make)
+}
+
+/// As [`from_backup`], for a namespace that keeps its name in another cluster than the original's.
+pub fn from_other_cluster(objects: &[(String, Value)], options: &CopyOptions<'_>) -> Restoration {
+    restoration(objects, Some(options), copy::make_in_other_cluster)
+}
+
+/// Turns the objects that come back into those of a copy, and adds notes. It also gets all objects of the backup.
+type MakeCopy = fn(Vec<BackedUp>, &[BackedUp], &CopyOptions<'_>, &mut Vec<String>) -> Vec<BackedUp>;
+
+fn restoration(objects: &[(String, Value)], copy: Option<&CopyOptions<'_>>, make_copy: MakeCopy) -> Restoration {
     let backed_up =
         |(resource, object): &(String, Value)| BackedUp { resource: resource.clone(), object: object.clone() };
     let mut all: Vec<BackedUp> = objects.iter().map(backed_up).collect();
@@ -27,7 +39,7 @@ pub fn from_backup(objects: &[(String, Value)], copy: Option<&CopyOptions<'_>>) 
     let mut out = Restoration::default();
     let mut kept = select(&all, &mut out.notes);
     if let Some(options) = copy {
-        kept = copy::make(kept, &all, options, &mut out.notes);
+        kept = make_copy(kept, &all, options, &mut out.notes);
     }
     for mut one in kept {
         if one.resource == volumes::CLAIMS {

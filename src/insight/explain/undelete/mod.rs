@@ -20,7 +20,7 @@ use state::journal::{DEFINITIONS, Entry, Verb};
 
 use self::claims::Claims;
 pub use self::copy::CopyOptions;
-pub use self::from_backup::from_backup;
+pub use self::from_backup::{from_backup, from_other_cluster};
 use self::mounts::Mounts;
 use self::volumes::CLAIMS;
 use crate::finding::ObjectRef;

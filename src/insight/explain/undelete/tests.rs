@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{CopyOptions, Restoration, from_backup};
+use super::{CopyOptions, Restoration, from_backup, from_other_cluster};
 
 type Object = (String, Value);
 
@@ -101,6 +101,28 @@ fn workload_of_a_copy_gets_no_pods_exactly_if_it_points_to_the_original() {
         }
         assert!(!copy.notes.concat().contains("hunter2"), "{:?}", copy.notes);
     }
+}
+
+#[test]
+fn another_cluster_holds_only_what_reaches_the_original_from_there() {
+    let writing_to = |source: &str| json!({"containers": [{"volumeMounts": [{"name": "v"}]}], "volumes": [{"name": "v", source: {}}]});
+    let all = [
+        object("namespaces", "Namespace", "shop", json!({})),
+        object("services", "Service", "db", json!({"spec": {"selector": {}, "clusterIPs": ["10.96.0.7"]}})),
+        object("ingresses.networking.k8s.io", "Ingress", "web", json!({"spec": {"rules": [{"host": "shop.example"}]}})),
+        workload("Deployment", "inside", &variable("NAMESPACE", "shop db.shop.svc 10.96.0.7")),
+        workload("Deployment", "local", &writing_to("hostPath")),
+        workload("Deployment", "public", &variable("URL", "https://shop.example/orders")),
+        workload("Deployment", "share", &writing_to("nfs")),
+    ];
+    let replicas = |options: &CopyOptions<'_>| {
+        let restoration = from_other_cluster(&all, options);
+        assert!(restoration.notes.concat().contains("keeps the original's hosts"), "{:?}", restoration.notes);
+        ["inside", "local", "public", "share"]
+            .map(|name| manifest(&restoration, &format!("Deployment/{name}")).unwrap()["spec"]["replicas"].clone())
+    };
+    assert_eq!(replicas(&CopyOptions { name: "shop", ..COPY }), [2, 2, 0, 0].map(Value::from));
+    assert_eq!(replicas(&CopyOptions { name: "shop", keeps_references: true, ..COPY }), [2; 4].map(Value::from));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use backup_model::api::{ClaimName, NamespaceBackup, Request};
 use backup_model::{restore, text};
 use explain::text::{counted, quoted};
-use explain::undelete::{CopyOptions, Step, from_backup};
+use explain::undelete::{CopyOptions, Step, from_backup, from_other_cluster};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use placement::claims;
@@ -33,12 +33,15 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
     let copy = args.copy.as_deref().filter(|copy| *copy != name);
     let namespace = copy.unwrap_or(name);
     let command_to_keep = command_with("--keep-references");
-    let options = copy.map(|name| CopyOptions {
-        name,
-        keeps_references: args.keep_references,
-        command_to_keep: &command_to_keep,
-    });
-    let mut restoration = from_backup(&objects, options.as_ref());
+    let options =
+        CopyOptions { name: namespace, keeps_references: args.keep_references, command_to_keep: &command_to_keep };
+    let mut restoration = if copy.is_some() {
+        from_backup(&objects, Some(&options))
+    } else if args.from.is_some() {
+        from_other_cluster(&objects, &options)
+    } else {
+        from_backup(&objects, None)
+    };
     let existing = Existing::read(&connection.client, namespace, &restoration.steps).await?;
     restoration.adapt_to_existing(&|step| existing.has(step));
     let backed_up = restoration.steps.iter().filter(|step| step.object.resource == CLAIMS);
@@ -74,14 +77,25 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
         };
         if present.is_some_and(|it| running.as_ref().map_or(claims::restore_of(&it).is_none(), |it| it.is_cancelled)) {
             let command = format!("barque restore pvc/{claim} -n {namespace}");
-            plan.lines.push(format!("Claim {namespace}/{claim} exists and keeps its data; `{command}` replaces that."));
-            continue;
-        }
-        if let Some(restore) = running.filter(|_| args.at.is_none()) {
-            plan.resume(target, restore);
+            let advice = match &args.from {
+                None => format!("`{command}` replaces that"),
+                Some(_) if copy.is_some() => "delete it and repeat this command to replace that".to_owned(),
+                Some(file) => format!("`{command} --from {}` replaces that", quoted(&file.to_string_lossy())),
+            };
+            plan.lines.push(format!("Claim {namespace}/{claim} exists and keeps its data; {advice}."));
             continue;
         }
         let records = connection.records(&connection.claim(Some(name), claim)).await?;
+        if let Some(restore) = running
+            && args.at.is_none()
+        {
+            // This cluster keeps a backup that is being restored, but another one may have pruned it.
+            let mut backups = records.iter().flat_map(|record| &record.backups);
+            if args.from.is_none() || backups.any(|backup| backup.snapshot == restore.backup.snapshot) {
+                plan.resume(target, restore);
+                continue;
+            }
+        }
         let record = backup_model::Record::of_claim(&records, &step.uid);
         match record.and_then(|record| Some((record, record.backup_at(args.at)?))) {
             Some((record, backup)) => {

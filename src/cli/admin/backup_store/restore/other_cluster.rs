@@ -54,6 +54,10 @@ pub fn adapt(connection: &Connection, plan: &mut Plan) {
     let source =
         format!("The backups are of cluster {}. Its store {} is only read.", recovery.cluster, recovery.store.location);
     plan.lines.insert(0, source);
+    if recovery.store.credentials.is_some() && !plan.restores.is_empty() {
+        let warning = "Its credentials enter this cluster's state, and so this cluster's backups: use read-only ones.";
+        plan.lines.insert(1, warning.to_owned());
+    }
     for step in plan.objects.steps.iter_mut().filter(|step| step.manifest.is_object()) {
         let name = &step.object.name;
         if step.object.resource == "cronjobs.batch" && restore::suspend(&mut step.manifest) {

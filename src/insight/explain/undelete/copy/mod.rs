@@ -64,15 +64,39 @@ pub(super) fn make(
     objects
 }
 
+/// As [`make`], in another cluster. The original's names lead to the copy there, so only what both clusters share counts.
+/// Routes and addresses are kept, because the original may be lost.
+pub(super) fn make_in_other_cluster(
+    mut objects: Vec<BackedUp>,
+    all: &[BackedUp],
+    options: &CopyOptions<'_>,
+    notes: &mut Vec<String>,
+) -> Vec<BackedUp> {
+    holds::apply(&mut objects, &Original::in_other_cluster(all), options, notes);
+    for one in &objects {
+        let is_exposed = one.resource == "services" && make_internal(&mut one.object.clone());
+        if is_exposed || is_route(&one.resource) {
+            let title = one.title();
+            notes.push(format!(
+                "{title} keeps the original's hosts and addresses, which external-dns or a pool may claim."
+            ));
+        }
+    }
+    objects
+}
+
+fn is_route(resource: &str) -> bool {
+    let parsed = Resource::from(resource);
+    resource == "ingresses.networking.k8s.io"
+        || parsed.group() == "gateway.networking.k8s.io"
+        || parsed.plural().starts_with("ingressroute")
+}
+
 /// Why a copy gets no object of a resource.
 fn omission(resource: &str) -> Option<&'static str> {
-    let parsed = Resource::from(resource);
-    let is_route = resource == "ingresses.networking.k8s.io"
-        || parsed.group() == "gateway.networking.k8s.io"
-        || parsed.plural().starts_with("ingressroute");
     match resource {
         "jobs.batch" => Some("it would run twice"),
-        _ => is_route.then_some("it would take requests from the original"),
+        _ => is_route(resource).then_some("it would take requests from the original"),
     }
 }
 

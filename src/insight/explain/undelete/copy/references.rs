@@ -20,6 +20,8 @@ const SHARED_STORAGE: [&str; 7] = ["hostPath", "nfs", "csi", "iscsi", "cephfs", 
 pub(super) struct Original<'a> {
     /// The namespace.
     pub name: &'a str,
+    /// Whether the copy is in another cluster, and so shares neither names, internal addresses nor nodes with it.
+    is_in_other_cluster: bool,
     services: BTreeSet<&'a str>,
     /// The IP addresses of Services and pods.
     addresses: BTreeSet<&'a str>,
@@ -32,9 +34,18 @@ pub(super) struct Original<'a> {
 impl<'a> Original<'a> {
     /// `all` are the objects of the backup, with the Namespace.
     pub fn new(all: &'a [BackedUp]) -> Self {
+        Self::read(all, false)
+    }
+
+    /// The original as another cluster reaches it.
+    pub fn in_other_cluster(all: &'a [BackedUp]) -> Self {
+        Self::read(all, true)
+    }
+
+    fn read(all: &'a [BackedUp], is_in_other_cluster: bool) -> Self {
         let strings = |list: &'a Value| elements(list).filter_map(Value::as_str);
         let fields = |list: &'a Value, field: &'static str| elements(list).filter_map(move |one| one[field].as_str());
-        let mut original = Self::default();
+        let mut original = Self { is_in_other_cluster, ..Self::default() };
         for one in all {
             let spec = &one.object["spec"];
             let status = &one.object["status"];
@@ -42,10 +53,15 @@ impl<'a> Original<'a> {
                 "namespaces" => original.name = one.name(),
                 "services" => {
                     original.services.insert(one.name());
-                    original.addresses.extend(strings(&spec["clusterIPs"]).chain(strings(&spec["externalIPs"])));
+                    if !is_in_other_cluster {
+                        original.addresses.extend(strings(&spec["clusterIPs"]));
+                    }
+                    original.addresses.extend(strings(&spec["externalIPs"]));
                     original.addresses.extend(fields(&status["loadBalancer"]["ingress"], "ip"));
                 }
-                "pods" if spec["hostNetwork"] != true => original.addresses.extend(fields(&status["podIPs"], "ip")),
+                "pods" if spec["hostNetwork"] != true && !is_in_other_cluster => {
+                    original.addresses.extend(fields(&status["podIPs"], "ip"));
+                }
                 "ingresses.networking.k8s.io" => original.hosts.extend(fields(&spec["rules"], "host")),
                 route if route.ends_with(".gateway.networking.k8s.io") => {
                     original.hosts.extend(strings(&spec["hostnames"]));
@@ -136,7 +152,7 @@ impl<'a> Original<'a> {
                 found.extend(self.mention(name, text).map(|what| format!("variable {name} has {what}")));
             }
             Value::Object(fields) => {
-                found.extend(shared_with_node(fields));
+                found.extend(shared_with_node(fields, !self.is_in_other_cluster));
                 fields.iter().for_each(|(key, field)| self.search(key, field, found));
             }
             _ => {}
@@ -168,13 +184,14 @@ impl<'a> Original<'a> {
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-._".contains(letter));
         let mut previous = key.as_str();
         for word in words.map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty()) {
-            if self.is_dns_name(word) {
+            let names_namespace = word == self.name && (introduces_namespace(previous) || introduces_namespace(&key));
+            if self.is_dns_name(word) && !self.is_in_other_cluster {
                 return Some("a DNS name of the original");
             } else if self.addresses.contains(word) {
                 return Some("an IP address of the original");
             } else if self.hosts.contains(word) {
                 return Some("a public host name of the original");
-            } else if word == self.name && (introduces_namespace(previous) || introduces_namespace(&key)) {
+            } else if names_namespace && !self.is_in_other_cluster {
                 return Some("the original's namespace");
             }
             previous = word;
@@ -200,17 +217,20 @@ fn introduces_namespace(word: &str) -> bool {
 }
 
 /// The storage and the ports of nodes that a pod's spec, or a port in it, would share with the original's pods.
-fn shared_with_node(fields: &Map<String, Value>) -> Vec<String> {
+fn shared_with_node(fields: &Map<String, Value>, has_same_nodes: bool) -> Vec<String> {
     let field = |name: &str| fields.get(name).unwrap_or(&Value::Null);
     let mut shared = Vec::new();
-    if field("hostNetwork").as_bool() == Some(true) {
+    if has_same_nodes && field("hostNetwork").as_bool() == Some(true) {
         shared.push("hostNetwork takes the original's ports on a node".to_owned());
     }
-    if let Some(port) = field("hostPort").as_i64().filter(|port| *port > 0) {
+    if has_same_nodes && let Some(port) = field("hostPort").as_i64().filter(|port| *port > 0) {
         shared.push(format!("hostPort {port} takes the original's port on a node"));
     }
     for volume in elements(field("volumes")) {
         let Some(source) = SHARED_STORAGE.iter().find(|source| volume[**source].is_object()) else { continue };
+        if *source == "hostPath" && !has_same_nodes {
+            continue;
+        }
         let containers = elements(field("containers")).chain(elements(field("initContainers")));
         let mut mounts = containers.flat_map(|container| elements(&container["volumeMounts"]));
         // An operator adds the containers to the volumes of a custom resource.
