@@ -285,7 +285,7 @@ fn tracked_size_equals_a_recount() {
 #[test]
 fn corruption_is_distinguished_from_a_newer_format() {
     assert!(matches!(Command::decode(&[]), Err(Error::Damaged { .. })));
-    assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 4, .. })));
+    assert!(matches!(Command::decode(&[9, 0]), Err(Error::Format { found: 9, known: 5, .. })));
     assert!(matches!(Command::decode(&[1, 0, 255]), Err(Error::Damaged { .. })));
     // A text that says it is longer than any memory.
     let endless = [1, 0, 1, 1, 0, 253, 255, 255, 50, 204, 0, 1, 253, 3, 9, 254, 204];
