@@ -198,7 +198,7 @@ pub struct StoreFacts {
     pub live: Problems,
     /// Those with backups in a damaged repository.
     pub damaged: Problems,
-    /// Those whose first backup is running or requested.
+    /// The subjects whose first backup is running or requested.
     pub first_backups: Problems,
     /// Those that are being restored.
     pub restoring: Problems,

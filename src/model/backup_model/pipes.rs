@@ -5,7 +5,7 @@
 
 /// The line that a hook prints on standard error if its container has no shell with `pipefail`.
 pub const UNCHECKED_MARKER: &str = "barque: this shell has no pipefail";
-/// What users are told about a pipe whose failures cannot be seen.
+/// The advice for a pipe whose failures cannot be seen.
 pub const UNCHECKED_ADVICE: &str = "a pipe in which only the last program can fail the backup: run it in a shell with \
     `set -o pipefail`, or leave the pipe out. Barque compresses dumps itself";
 

@@ -170,10 +170,10 @@ pub fn advance(record: &mut Record, situation: &Situation<'_>) -> Duration {
     wait
 }
 
-/// What a claim does when the backup of another claim of its pod begins.
+/// A claim's reaction when the backup of another claim of its pod begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Joining {
-    /// Its backup has begun too.
+    /// The claim's backup has begun too.
     Joined,
     /// It belongs to the group, which has to wait for the run that it has.
     Busy,

@@ -10,7 +10,7 @@ use rustix::fs::AtFlags;
 
 use crate::target::write_failed;
 
-/// What a job could not read. Paths are relative to the volume's root; that of an image or a dump is empty.
+/// The files that a job could not read. Paths are relative to the volume's root; that of an image or a dump is empty.
 #[derive(Default)]
 pub(crate) struct Losses {
     /// The first defect of the store.

@@ -58,7 +58,7 @@ impl Files for Failing {
 struct Fixture {
     dir: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,
-    /// What the store leaves out of its listings.
+    /// The files that the store leaves out of its listings.
     unlisted: Option<&'static str>,
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Listed {
     pub differing_kib: u64,
     /// Whether it has sent requests that the peer has not answered.
     pub awaits_peer: bool,
-    /// What it has sent and received on this connection.
+    /// The data that it has sent and received on this connection.
     pub traffic_kib: u64,
 }
 

@@ -48,7 +48,7 @@ struct Content {
 }
 
 struct Model {
-    /// What the namespace has, or had when it was deleted.
+    /// The namespace's content now, or when it was deleted.
     content: Content,
     /// While the namespace is deleted: the volume that its claim had.
     deleted_volume: Option<String>,

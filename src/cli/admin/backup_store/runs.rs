@@ -168,7 +168,7 @@ pub async fn complete(
     Ok(results)
 }
 
-/// What has become of a requested task.
+/// The outcome of a requested task.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict<'a> {
     Pending,

@@ -51,7 +51,7 @@ pub(super) fn plan(volumes: &Volumes, namespace: &str, claim: &str, wanted: Opti
     Ok(Plan { promotion: Promotion { volume: copies.volume, node, based_on: record.version }, loss, way_back })
 }
 
-/// What becomes of the copy on the node `other`.
+/// Says whether the copy on the node `other` is kept.
 fn way_back(replication: &Replication, copies: &Copies, other: &str) -> String {
     let Copies { namespace, claim, volume, .. } = copies;
     let save_it = format!("To keep it, copy {volume}.img from that node's volumes directory before its agent starts.");

@@ -132,7 +132,7 @@ fn has_finished(one: &BackedUp) -> bool {
     }
 }
 
-/// What the user has to do about an object that was backed up in the middle of a change.
+/// The advice for an object that was backed up in the middle of a change.
 fn difference(one: &BackedUp) -> Option<String> {
     // The ReplicaSets of a Deployment keep the state of its rollout.
     if one.resource != "deployments.apps" && manifest::has_unfinished_rollout(&one.resource, &one.object) {

@@ -23,7 +23,7 @@ pub(crate) fn open(seal: &Seal, settings: &Settings) -> Result<Recovery, Status>
         .ok_or_else(|| Status::unavailable("failed to decrypt the backup store's credentials on this master"))
 }
 
-/// What a restore keeps of another cluster's recovery file: enough to read the backups of one subject.
+/// Seals the part of another cluster's recovery file that reads the backups of one subject.
 pub(super) fn seal_foreign(seal: &Seal, recovery: &Recovery, subject: &Subject) -> Result<ForeignStore, Status> {
     let sealed = encrypt(seal, FOREIGN_CONTEXT, &(&recovery.store, recovery.key.password(subject)))?;
     Ok(ForeignStore { location: recovery.store.location.to_string(), sealed })

@@ -19,7 +19,7 @@ use super::turns::Turn;
 /// A dump is passed on in blocks of this size. One that takes long for a block counts as a slow hook.
 const BLOCK_BYTES: usize = 1 << 20;
 
-/// What the backups of a group share.
+/// The state that the backups of a group share.
 pub(super) struct Group<'a> {
     pub turn: &'a Turn<'a>,
     pub runner: &'a Runner<'a>,

@@ -35,7 +35,7 @@ struct Run {
     progress: watch::Sender<Progress>,
 }
 
-/// What a group has acquired. It outlasts the work, which a revocation drops.
+/// The resources of a group. They outlast the work, which a revocation drops.
 #[derive(Default)]
 struct Acquired {
     /// In the order of the runs, as are the scratch directories.

@@ -25,7 +25,7 @@ const HUNG_CHECKS: u32 = 20;
 /// The same while the disk completes the requests of others, such as a neighbor's large write-back.
 const STARVED_CHECKS: u32 = 150;
 
-/// What a watchdog and its worker know of each other. Only a change of `stall` or `deposed_by` wakes the worker.
+/// The state that a watchdog and its worker share. Only a change of `stall` or `deposed_by` wakes the worker.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DiskWatch {
     /// The writes of the saved state.

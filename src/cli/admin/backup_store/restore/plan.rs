@@ -20,7 +20,7 @@ pub struct Plan {
     pub objects: Restoration,
     /// The claims to fill.
     pub restores: Vec<RestoreRequest>,
-    /// What was asked for and cannot be done. The command does the rest, and then fails with these.
+    /// Requests that cannot be met. The command does the rest, and then fails with these.
     pub failures: Vec<String>,
 }
 

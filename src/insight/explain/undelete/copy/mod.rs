@@ -20,7 +20,7 @@ const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 const EXTERNAL_DNS: [&str; 2] =
     ["external-dns.alpha.kubernetes.io/hostname", "external-dns.alpha.kubernetes.io/internal-hostname"];
 
-/// What the user has asked of a copy.
+/// The user's choices for a copy.
 #[derive(Debug, Clone, Copy)]
 pub struct CopyOptions<'a> {
     /// The copy's namespace.

@@ -87,7 +87,7 @@ impl<'a> Original<'a> {
 
     /// The keys of a ConfigMap or Secret whose values point to the original.
     fn pointing_keys(&self, one: &'a BackedUp) -> BTreeMap<&'a str, &'static str> {
-        // A token is issued anew, and a release is rewritten.
+        // A token is issued again, and a release is rewritten.
         let is_replaced = one.text("/type") == "kubernetes.io/service-account-token" || one.is_helm_release();
         let mut keys = BTreeMap::new();
         if is_replaced || !["configmaps", "secrets"].contains(&one.resource.as_str()) {
@@ -176,7 +176,7 @@ impl<'a> Original<'a> {
         Some(format!("key {key} of {kind} {name} has {what}"))
     }
 
-    /// What of the original a text names. `key` is the name of its variable or field.
+    /// The part of the original that a text names. `key` is the name of its variable or field.
     fn mention(&self, key: &str, text: &str) -> Option<&'static str> {
         // The hyphen in the shell's `${NAME:-default}` is no part of the default.
         let text = text.to_ascii_lowercase().replace(":-", " ");
