@@ -6,10 +6,10 @@ use explain::undelete::{self, Restoration, Step};
 use jiff::SignedDuration;
 use serde_json::Value;
 
-use super::alternatives;
 use super::plan::decode;
+use super::{alternatives, download};
 use crate::Error;
-use crate::admin::backup_store::connection::{Connection, POLL_INTERVAL};
+use crate::admin::backup_store::connection::Connection;
 use crate::insight::undelete::ask;
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -53,12 +53,8 @@ pub async fn template_of(connection: &Connection, record: &Record) -> Option<Val
         return Some(template::of(&decode(&step.manifest).ok()?));
     }
     let at = record.deleted.and_then(|time| time.checked_sub(SignedDuration::from_secs(1)).ok());
-    let backup: NamespaceBackup = loop {
-        if let Some(found) = connection.ask(Request::Namespace(subject.namespace.clone(), at)).await.ok()? {
-            break found;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
+    let ask_master = || connection.ask(Request::Namespace(subject.namespace.clone(), at));
+    let backup: NamespaceBackup = download::wait("the backup of the cluster's state", ask_master).await.ok()?;
     let (_, manifest) =
         backup.objects.iter().find(|(resource, it)| resource == CLAIMS && it["metadata"]["uid"] == *subject.uid)?;
     Some(template::of(&decode(manifest).ok()?))

@@ -4,6 +4,7 @@ mod alternatives;
 mod check;
 mod claims;
 mod deleted;
+mod download;
 mod existing;
 mod follow;
 mod namespace;

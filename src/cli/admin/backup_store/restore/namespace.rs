@@ -10,19 +10,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use placement::claims;
 
-use super::alternatives;
 use super::claims::record_of;
 use super::existing::Existing;
 use super::plan::{Plan, claims_path, decode, find};
+use super::{alternatives, download};
 use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
-use crate::admin::backup_store::connection::{Connection, POLL_INTERVAL, refused};
+use crate::admin::backup_store::connection::{Connection, refused};
 use crate::progress::Progress;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 
 pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Result<Plan, Error> {
-    let NamespaceBackup { time, objects } = match download(connection, name, args).await {
+    let NamespaceBackup { time, objects } = match read_backup(connection, name, args).await {
         Ok(backup) => backup,
         Err(Error::Backup(refusal)) if args.copy.is_none() => {
             let advice = alternatives::undelete_namespace(connection, name).await;
@@ -166,14 +166,11 @@ fn command_with(flag: &str) -> String {
     format!("barque {} {flag}", words.join(" "))
 }
 
-async fn download(connection: &Connection, name: &str, args: &RestoreArgs) -> Result<NamespaceBackup, Error> {
+async fn read_backup(connection: &Connection, name: &str, args: &RestoreArgs) -> Result<NamespaceBackup, Error> {
     let mut progress = Progress::new();
     progress.begin("Reading the backup of the cluster's state");
-    loop {
-        if let Some(found) = connection.ask(Request::Namespace(name.to_owned(), args.at)).await? {
-            progress.done();
-            return Ok(found);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let ask = || connection.ask(Request::Namespace(name.to_owned(), args.at));
+    let backup = download::wait("the backup of the cluster's state", ask).await?;
+    progress.done();
+    Ok(backup)
 }

@@ -4,10 +4,11 @@ use backup_model::api::{ForeignBackups, Request};
 use backup_model::{Record, Recovery, restore};
 use serde_json::json;
 
+use super::download;
 use super::plan::Plan;
 use crate::Error;
 use crate::admin::backup_store::args::{RestoreArgs, Target};
-use crate::admin::backup_store::connection::{Connection, POLL_INTERVAL, refused};
+use crate::admin::backup_store::connection::{Connection, refused};
 use crate::admin::backup_store::recovery_file;
 use crate::progress::Progress;
 
@@ -35,17 +36,14 @@ pub async fn connect(args: &RestoreArgs) -> Result<Connection, Error> {
 async fn read_catalog(connection: &Connection, recovery: &Recovery, namespace: &str) -> Result<Vec<Record>, Error> {
     let mut progress = Progress::new();
     progress.begin("Reading the other cluster's catalog");
-    loop {
+    let ask = || async move {
         let request = Request::ForeignCatalog(Box::new(recovery.clone()), namespace.to_owned());
-        match connection.ask_if_known::<Option<Vec<Record>>>(request).await? {
-            Some(Some(records)) => {
-                progress.done();
-                return Ok(records);
-            }
-            Some(None) => tokio::time::sleep(POLL_INTERVAL).await,
-            None => return Err(refused("--from needs newer masters, and `barque upgrade finish`")),
-        }
-    }
+        let answer = connection.ask_if_known::<Option<Vec<Record>>>(request).await?;
+        answer.ok_or_else(|| refused("--from needs newer masters, and `barque upgrade finish`"))
+    };
+    let records = download::wait("the other cluster's catalog", ask).await?;
+    progress.done();
+    Ok(records)
 }
 
 /// Keeps the restored objects from repeating the work of the other cluster, which may still run.
