@@ -340,7 +340,7 @@ pub enum VolumeCommand {
     Promote {
         /// The claim, as NAME or pvc/NAME
         claim: String,
-        /// Its namespace
+        /// Namespace of the claim
         #[arg(short, long, default_value = "default")]
         namespace: String,
         /// The node whose copy is kept [default: the only one that is up and has a copy]
@@ -356,7 +356,7 @@ pub enum VolumeCommand {
     Recover {
         /// The claim, as NAME or pvc/NAME
         claim: String,
-        /// Its namespace
+        /// Namespace of the claim
         #[arg(short, long, default_value = "default")]
         namespace: String,
         /// The node that had the copy

@@ -46,9 +46,12 @@ pub(crate) fn with_node_restore(view: &Inspector<'_>, node: &str, finding: Findi
     let summaries = volumes.filter_map(|volume| {
         let reference = volume.typed::<PersistentVolume>().ok()?.spec.as_ref()?.claim_ref.clone()?;
         let key = Key::new("persistentvolumeclaims", &reference.namespace?, &reference.name?);
-        let claim = view.state.get(&key).filter(|_| view.may_read(&key))?;
+        if !view.may_read(&key) {
+            return None;
+        }
+        let claim = view.state.get(&key)?;
         let is_bound = claims::bound_volume(&*claim.typed::<PersistentVolumeClaim>().ok()?) == Some(&volume.key.name);
-        of_claim(view.state, claim).filter(|_| is_bound)
+        if is_bound { of_claim(view.state, claim) } else { None }
     });
     let summaries: Vec<Summary> = summaries.collect();
     if summaries.iter().all(|one| one.last_backup.is_none()) {
@@ -66,7 +69,8 @@ pub(crate) fn with_node_restore(view: &Inspector<'_>, node: &str, finding: Findi
 
 /// Why pods wait for a claim that is marked for a restore. `None` also while the scheduler has the reason.
 pub(crate) fn restore_in_progress(view: &Inspector<'_>, stored: &Stored) -> Option<Finding> {
-    let (name, summary) = (view.name(&stored.key), of_claim(view.state, stored).unwrap_or_default());
+    let name = view.name(&stored.key);
+    let summary = of_claim(view.state, stored).unwrap_or_default();
     let command = format!("barque backup list pvc/{} -n {}", name.name, name.namespace);
     let Some(restore) = &summary.restore else {
         let finding = Cause::VolumeUnavailable.problem(format!("{name} waits for a restore, but none is in progress."));

@@ -135,7 +135,10 @@ impl Planner<'_> {
     /// Restores the content of a node into its target.
     fn fill(&mut self, node: &Node, path: &Path, target: Option<Arc<Target>>, depth: usize) -> Result<(), JobError> {
         self.session.monitor.advance(0);
-        let Some(subtree) = node.subtree.filter(|_| node.is_dir()) else { return self.add_chunks(node, path, target) };
+        let subtree = match node.subtree {
+            Some(subtree) if node.is_dir() => subtree,
+            _ => return self.add_chunks(node, path, target),
+        };
         if depth >= DEPTH_MAX {
             return Err(JobError::damage("directories are nested too deeply"));
         }
