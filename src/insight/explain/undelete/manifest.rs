@@ -34,10 +34,11 @@ pub(super) fn has_unfinished_rollout(resource: &str, workload: &Value) -> bool {
     }
 }
 
-/// Whether a client has set this field of the spec, and not the cluster.
-fn is_pinned(object: &Value, field: &str) -> bool {
+/// Whether a client has set this field of the spec, and not the cluster. `field` is a path in managed fields.
+pub(super) fn is_pinned(object: &Value, field: &str) -> bool {
+    let path = format!("/fieldsV1/f:spec/f:{field}");
     let mut entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
-    entries.any(|entry| entry["subresource"].is_null() && !entry["fieldsV1"]["f:spec"][format!("f:{field}")].is_null())
+    entries.any(|entry| entry["subresource"].is_null() && entry.pointer(&path).is_some())
 }
 
 pub(super) fn remove(object: &mut Value, path: &str, fields: &[&str]) {
@@ -70,8 +71,14 @@ fn renew(object: &mut Value, resource: &str) {
             remove(object, "", &["data"]);
             remove(object, "/metadata/annotations", &["kubernetes.io/service-account.uid"]);
         }
-        "pods" if is_pinned(object, "nodeName") => remove(object, "/spec", &["ephemeralContainers"]),
-        "pods" => remove(object, "/spec", &["ephemeralContainers", "nodeName"]),
+        "pods" => {
+            remove(object, "/spec", &["ephemeralContainers"]);
+            // Admission copies these from the pod's classes, and refuses their former values.
+            remove(object, "/spec", &["priority", "preemptionPolicy", "overhead"]);
+            if !is_pinned(object, "nodeName") {
+                remove(object, "/spec", &["nodeName"]);
+            }
+        }
         "jobs.batch" if object["spec"]["manualSelector"] != true => {
             remove(object, "/spec", &["selector"]);
             for path in ["/metadata/labels", "/spec/template/metadata/labels"] {

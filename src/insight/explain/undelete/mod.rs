@@ -1,6 +1,7 @@
 //! `barque undelete`: the manifests that bring back a deleted object with what went with it, and what cannot come back.
 //! The caller creates them like any other objects. So undelete needs no rights or write path of its own.
 
+mod addresses;
 mod backed_up;
 mod claims;
 mod copy;
@@ -9,6 +10,7 @@ mod manifest;
 mod mounts;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use state::journal::{DEFINITIONS, Entry, Verb};
 
+pub use self::addresses::release_refused_address;
 use self::claims::Claims;
 pub use self::copy::CopyOptions;
 pub use self::from_backup::{from_backup, from_other_cluster};
@@ -34,13 +37,12 @@ pub const PATH: &str = "/barque/v1/undelete";
 const OTHER_DELETIONS_MAX: usize = 5;
 /// The order of creation by kind. Other kinds come at the empty name: after configuration, before workloads.
 ///
-/// A quota comes after what it had admitted, which it may refuse by now, and before all that creates pods. The history of
+/// A quota or a LimitRange comes after what it may refuse by now, and before all that creates pods. The history of
 /// a workload comes before the workload, whose controller would begin a new one.
 const ORDER: [&str; 22] = [
     "CustomResourceDefinition",
     "Namespace",
     "ServiceAccount",
-    "LimitRange",
     "NetworkPolicy",
     "Role",
     "RoleBinding",
@@ -50,6 +52,7 @@ const ORDER: [&str; 22] = [
     "PersistentVolumeClaim",
     "Service",
     "Pod",
+    "LimitRange",
     "ResourceQuota",
     "ControllerRevision",
     "ReplicaSet",
@@ -130,6 +133,9 @@ pub struct Restoration {
     /// an owner: operators such as CloudNativePG take only those for restored data, and rebuild the status from them.
     #[serde(default)]
     pub operated: BTreeSet<String>,
+    /// The resources that [`Self::adapt_to_definition`] has given another API version.
+    #[serde(skip)]
+    pub converted: BTreeSet<String>,
 }
 
 fn is_deletion(entry: &Entry) -> bool {

@@ -25,7 +25,8 @@ fn object(resource: &str, kind: &str, name: &str, mut fields: Value) -> Object {
 
 fn owned_by(uid: &str, mut object: Object) -> Object {
     let (kind, name) = uid.split_once('/').unwrap();
-    object.1["metadata"]["ownerReferences"] = json!([{"kind": kind, "name": name, "uid": uid, "controller": true}]);
+    object.1["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "v1", "kind": kind, "name": name, "uid": uid, "controller": true}]);
     object
 }
 
@@ -213,4 +214,36 @@ fn quota_and_history_precede_a_workload_unless_that_exists() {
     assert!(restoration.notes.concat().contains("would run again: Job done"), "{:?}", restoration.notes);
     restoration.adapt_to_existing(&|step| step.uid == "Deployment/web");
     assert_eq!(order(&restoration), "ResourceQuota Ingress Deployment");
+}
+
+#[test]
+fn copy_belongs_to_nothing_that_manages_the_original() {
+    let tracked = json!({"metadata": {"labels": {"argocd.argoproj.io/instance": "prod"},
+        "annotations": {"argocd.argoproj.io/tracking-id": "prod:/Secret:shop/a"}}});
+    let objects = vec![
+        owned_by("Tenant/prod", object("secrets", "Secret", "a", tracked)),
+        owned_by("Namespace/shop", object("secrets", "Secret", "b", json!({}))),
+    ];
+    let mentions =
+        |restoration: &Restoration| manifest(restoration, "Secret/a").unwrap().to_string().matches("prod").count();
+    assert_eq!(mentions(&restored(objects.clone(), None)), 4);
+    let copy = restored(objects, Some(&COPY));
+    assert_eq!(mentions(&copy), 0);
+    assert_eq!(manifest(&copy, "Secret/b").unwrap()["metadata"]["ownerReferences"][0]["name"], "test");
+}
+
+#[test]
+fn version_changes_only_if_it_is_not_served_and_needs_no_conversion() {
+    for (is_served, strategy, expected) in [(true, "None", "v1"), (false, "Webhook", "v1"), (false, "None", "v2")] {
+        let mut ship = object("ships.example.com", "Ship", "one", json!({}));
+        ship.1["apiVersion"] = json!("example.com/v1");
+        let mut restoration = from_backup(&[ship], None);
+        let versions = json!([{"name": "v1", "served": is_served}, {"name": "v2", "served": true, "storage": true},
+            {"name": "v3", "served": true}]);
+        restoration
+            .adapt_to_definition(&json!({"metadata": {"name": "ships.example.com"}, "spec": {"group": "example.com",
+            "names": {"kind": "Ship"}, "conversion": {"strategy": strategy}, "versions": versions}}));
+        assert_eq!(restoration.steps[0].path, format!("/apis/example.com/{expected}/namespaces/shop/ships"));
+        assert_eq!(restoration.notes.is_empty(), is_served);
+    }
 }

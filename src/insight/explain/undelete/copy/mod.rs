@@ -7,6 +7,8 @@ mod helm;
 mod holds;
 mod references;
 
+use std::collections::BTreeSet;
+
 use backup_model::restore;
 use objects::Resource;
 use serde_json::{Value, json};
@@ -44,7 +46,9 @@ pub(super) fn make(
         notes.extend(reason.map(|reason| format!("{} is left out: {reason}.", one.title())));
         reason.is_none()
     });
+    let uids: BTreeSet<&str> = all.iter().map(BackedUp::uid).collect();
     for one in &mut objects {
+        detach(one, &uids);
         rename(one, original.name, options.name);
     }
     holds::apply(&mut objects, &original, options, notes);
@@ -100,12 +104,30 @@ fn omission(resource: &str) -> Option<&'static str> {
     }
 }
 
+/// Takes an object from those who manage the original, and would prune the copy: Argo CD, and cluster-wide owners.
+/// `uids` are those of the backup's objects.
+fn detach(one: &mut BackedUp, uids: &BTreeSet<&str>) {
+    if let Some(owners) = one.object.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut) {
+        owners.retain(|owner| owner["uid"].as_str().is_some_and(|uid| uids.contains(uid)));
+    }
+    // Argo CD prunes no dependents, and their controller may select them by the label.
+    if one.controller().is_none() {
+        remove(&mut one.object, "/metadata/labels", &["argocd.argoproj.io/instance"]);
+    }
+    remove(&mut one.object, "/metadata/annotations", &["argocd.argoproj.io/tracking-id"]);
+}
+
 /// Changes the fields that are known to mean the object's own namespace.
 fn rename(one: &mut BackedUp, original: &str, copy: &str) {
     let metadata = &mut one.object["metadata"];
     metadata[if one.resource == "namespaces" { "name" } else { "namespace" }] = json!(copy);
     if metadata["annotations"][HELM_NAMESPACE] == original {
         metadata["annotations"][HELM_NAMESPACE] = json!(copy);
+    }
+    for owner in metadata.get_mut("ownerReferences").and_then(Value::as_array_mut).into_iter().flatten() {
+        if owner["kind"] == "Namespace" && owner["apiVersion"] == "v1" {
+            owner["name"] = json!(copy);
+        }
     }
     // The selectors of the copy must match its Namespace.
     if one.resource == "namespaces"
