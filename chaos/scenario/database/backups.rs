@@ -14,7 +14,8 @@ use super::{NODE, PATIENCE, ROWS, compare, install, node, query, with_cluster};
 use crate::scenario::check;
 
 const CLAIM: &str = "pvc/data-db-0";
-const RESTORE: &str = "restore --again";
+/// Faults are to strike the node's download, not the command's.
+const RESTORE: &str = "restore --again --skip-verify";
 /// Commands, and the requests to the store at which they are struck.
 const PHASES: [(&str, &str, &[&str]); 7] = [
     ("backup now", "packs", &["put ", "claims/", "/data/"]),

@@ -6,10 +6,12 @@ use ::admission::quota;
 pub use ::admission::quota::PlannedUsage;
 use backup_model::inheritance;
 use backup_model::restore::{Former, Restore};
+use backup_model::space::FileSystem;
 use backup_model::{
     Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary, Withdrawal,
 };
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::StorageClass;
 use objects::Key;
 use objects::quantity::Quantity;
 use placement::claims;
@@ -106,6 +108,13 @@ pub fn new_restore(
     };
     let former = previous.filter(|previous| !previous.is_return()).map_or_else(present, |previous| previous.former);
     Restore { id: base::random::suffix(8), source: source.clone(), backup, former, ..Restore::default() }
+}
+
+/// The file system of the volume that a restore gives a claim.
+pub fn file_system(state: &State, claim: &PersistentVolumeClaim) -> FileSystem {
+    let key = Key::new("storageclasses.storage.k8s.io", "", claims::class_of(claim).unwrap_or_default());
+    let class = state.get(&key).and_then(|class| class.typed::<StorageClass>().ok());
+    FileSystem::for_restore(class.as_deref())
 }
 
 /// Checks that quotas admit a claim with its final `size`, together with the claims that were `planned` before it, and

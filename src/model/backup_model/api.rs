@@ -145,6 +145,9 @@ pub struct RestoreRequest {
     /// Whether files that are damaged in the store are left out.
     #[serde(default, rename = "skipsDamaged")]
     pub skips_damaged: bool,
+    /// Whether the claim's present volume may be deleted to make space for the new one. The caller verifies the backup.
+    #[serde(default, rename = "deletesFormer")]
+    pub deletes_former: bool,
 }
 
 /// A restore in [`Request::CheckRestores`].

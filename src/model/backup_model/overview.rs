@@ -135,11 +135,23 @@ impl Summary {
         let waits = self.restore.iter().flat_map(|restore| &restore.waits_for);
         let live = self.live_reason.iter().filter(|_| self.is_live());
         let unchecked = self.last_backup.iter().filter(|backup| backup.has_unchecked_pipe);
+        let read_only = self.has_read_only_drill().then(|| {
+            format!(
+                "The last drill of {subject} verified the backup, but did not write its files, so a restore is untested and \
+                 takes longer: free up space on its node's disk."
+            )
+        });
         failed
+            .chain(read_only)
             .chain(waits.map(|what| format!("The restore of {subject} waits for {what}.")))
             .chain(live.map(|reason| format!("{subject} was read from live files: {reason}.")))
             .chain(unchecked.map(|_| format!("A hook of {subject} has {}.", pipes::UNCHECKED_ADVICE)))
             .collect()
+    }
+
+    /// Whether the last drill of an existing claim had no space to write the files.
+    pub fn has_read_only_drill(&self) -> bool {
+        self.deleted.is_none() && self.last_drill.as_ref().is_some_and(|drill| !drill.written)
     }
 
     /// Whether a scheduled backup is late.

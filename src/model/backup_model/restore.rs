@@ -2,6 +2,7 @@
 //!
 //! A restore never writes into an existing volume. The claim's pods are stopped, the claim is unbound, and the scheduler
 //! gives it a new local volume, which its node fills. The former volume is kept until then, so a restore can be cancelled.
+//! Only where there is no space for both volumes is the former one deleted first.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -9,6 +10,7 @@ use placement::claims::{self, RESTORE, RESTORE_PENDING};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::space::FileSystem;
 pub use crate::space::larger_size;
 use crate::{Backup, Subject, text};
 
@@ -35,6 +37,9 @@ pub struct Restore {
     pub skips_damaged: bool,
     /// The volume that the claim had before.
     pub former: Option<Former>,
+    /// Whether the former volume has yet to be deleted, to make space for the new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_former: bool,
     /// After a restore of the cluster: the number of nodes to wait for, and until when, so that volumes are spread.
     pub awaits_nodes: Option<(usize, Timestamp)>,
     /// Whether the claim was unbound for this restore.
@@ -83,6 +88,8 @@ pub enum Step {
     AwaitNodes(usize),
     /// Takes the claim's volume from it.
     Unbind,
+    /// Deletes the former volume once a pod needs its space, and waits until it is gone.
+    DeleteFormer,
     /// Waits for the scheduler, and then for the node.
     Fill,
     /// Lets pods start on the new volume.
@@ -94,7 +101,7 @@ pub enum Step {
 impl Restore {
     /// Whether the new volume is to be filled.
     pub fn needs_data(&self) -> bool {
-        self.is_unbound && !self.is_filled && !self.is_cancelled
+        self.is_unbound && !self.deletes_former && !self.is_filled && !self.is_cancelled
     }
 
     /// Whether it only returns the claim to an earlier volume, for `barque restore --volume`. It then has no backup, and
@@ -112,6 +119,7 @@ impl Restore {
             _ if is_filling && self.is_filled => Step::Complete,
             _ if self.is_cancelled && has_former => Step::Revert,
             _ if claims::restore_of(claim) != Some(annotation) => Step::Annotate(annotation.to_owned()),
+            _ if is_filling && self.deletes_former => Step::DeleteFormer,
             _ if is_filling => Step::Fill,
             _ if has_pods => Step::StopPods,
             _ if self.is_cancelled => Step::Revert,
@@ -159,6 +167,7 @@ pub fn check_target(
     source: &Value,
     backup: &Backup,
     size: Option<i64>,
+    file_system: FileSystem,
 ) -> Result<(), String> {
     let (name, requested) = (claim.metadata.name.as_deref().unwrap_or_default(), claims::requested_bytes(claim));
     let is_block = claim.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"));
@@ -169,7 +178,7 @@ pub fn check_target(
         return Err(format!("claim {name} is larger than --size, and cannot shrink"));
     }
     let size = size.unwrap_or(requested);
-    let Some(needed) = larger_size(backup, size) else { return Ok(()) };
+    let Some(needed) = larger_size(backup, size, file_system) else { return Ok(()) };
     let mut content = text::size(backup.bytes);
     if backup.bytes <= size.unsigned_abs() {
         content += &format!(" in {} files and directories", backup.inodes);

@@ -1,11 +1,17 @@
-//! How large a new volume must be for a backup. Its file system needs space too, and has a fixed number of inodes.
+//! How large a new volume must be for a backup. Its file system needs space too, and has a limited number of inodes.
 //!
-//! The numbers are those of `mkfs.ext4` as nodes run it. XFS allocates inodes when it needs them.
+//! The numbers are those of `mkfs.ext4` and `mkfs.xfs` as nodes run them.
+
+use k8s_openapi::api::storage::v1::StorageClass;
+use placement::claims::Class;
 
 use crate::Backup;
 
 const BLOCK: u64 = 4096;
-const INODE_BYTES: u64 = 256;
+const EXT4_INODE_BYTES: u64 = 256;
+const XFS_INODE_BYTES: u64 = 512;
+/// An estimate for the entries of a directory that XFS stores in its inode.
+const XFS_INLINE_ENTRIES: u64 = 8;
 /// An estimate for a file's entry in its directory.
 const ENTRY_BYTES: u64 = 32;
 /// The inodes that the file system and the volume's own directories take.
@@ -14,8 +20,55 @@ const OWN_INODES: u64 = 16;
 const GROUP_INODES_MAX: u64 = 32_768;
 /// Smaller claims get a volume of this size.
 const VOLUME_BYTES_MIN: u64 = 16 << 20;
+/// The smallest XFS file system.
+const XFS_BYTES_MIN: u64 = 300 << 20;
 
-/// The number of inodes for a new file system of `size` bytes that gets `needed` files. It is the usual one if that
+/// The file system of a local volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileSystem {
+    /// The default.
+    Ext4,
+    /// That of a class with `fsType: xfs`.
+    Xfs,
+}
+
+impl FileSystem {
+    /// The file system with this `fsType`.
+    pub fn named(name: &str) -> Self {
+        if name == "xfs" { Self::Xfs } else { Self::Ext4 }
+    }
+
+    /// The file system that a restore creates for a claim of this class.
+    pub fn for_restore(class: Option<&StorageClass>) -> Self {
+        match class.map(Class::of) {
+            Some(class) if class.is_local() => Self::named(class.file_system()),
+            _ => Self::Ext4,
+        }
+    }
+
+    /// An estimate of how much of an empty file system's free space a backup takes.
+    pub fn content_bytes(self, backup: &Backup) -> u64 {
+        let metadata = match self {
+            Self::Ext4 => backup.directories.saturating_mul(BLOCK),
+            // XFS allocates inodes when it needs them.
+            Self::Xfs => {
+                let large_directories = backup.directories.min(backup.inodes / XFS_INLINE_ENTRIES);
+                large_directories.saturating_mul(BLOCK).saturating_add(backup.inodes.saturating_mul(XFS_INODE_BYTES))
+            }
+        };
+        backup.bytes.saturating_add(backup.inodes.saturating_mul(ENTRY_BYTES)).saturating_add(metadata)
+    }
+
+    /// The size of the journal in a volume of `size` bytes. It is most of the disk space of an empty, sparse volume.
+    pub fn journal_bytes(self, size: u64) -> u64 {
+        match self {
+            Self::Ext4 => ext4_journal_blocks(size / BLOCK) * BLOCK,
+            Self::Xfs => (size / 2_048).clamp(64 << 20, 2 << 30),
+        }
+    }
+}
+
+/// The number of inodes for a new ext4 file system of `size` bytes that gets `needed` files. It is the usual one if that
 /// suffices, and otherwise leaves a fifth free.
 pub fn inode_count(size: u64, needed: u64) -> u64 {
     let bytes_per_inode = match size >> 20 {
@@ -30,26 +83,47 @@ pub fn inode_count(size: u64, needed: u64) -> u64 {
 }
 
 /// Whether the volume of a claim that requests `size` bytes holds a backup.
-fn holds(size: u64, backup: &Backup) -> bool {
+fn holds(size: u64, backup: &Backup, file_system: FileSystem) -> bool {
     let size = size.max(VOLUME_BYTES_MIN);
     // A block volume has no file system of ours.
     if backup.inodes == 0 {
         return backup.bytes <= size;
     }
-    let inodes = inode_count(size, backup.inodes);
-    let parts = [
-        backup.bytes,
-        backup.directories.saturating_mul(BLOCK),
-        backup.inodes.saturating_mul(ENTRY_BYTES),
-        inodes.saturating_mul(INODE_BYTES),
-        overhead_blocks(size / BLOCK) * BLOCK,
-    ];
-    inodes <= (size / BLOCK).max(GROUP_INODES_MAX) && parts.into_iter().fold(0, u64::saturating_add) <= size
+    match file_system {
+        FileSystem::Ext4 => ext4_holds(size, backup),
+        FileSystem::Xfs => xfs_holds(size.max(XFS_BYTES_MIN), backup),
+    }
 }
 
-/// The blocks of a file system that hold neither files nor inodes.
-fn overhead_blocks(blocks: u64) -> u64 {
-    let journal = match blocks >> 10 {
+fn xfs_holds(size: u64, backup: &Backup) -> bool {
+    let kept_by_the_kernel = (size / 20).min(32 << 20);
+    // Newer releases of mkfs.xfs enable reverse mapping, which takes most of this.
+    let kept_for_btrees = size / 50;
+    let usable = size - FileSystem::Xfs.journal_bytes(size) - kept_by_the_kernel - kept_for_btrees;
+    let inode_percent = match size >> 40 {
+        0 => 25,
+        1..50 => 5,
+        _ => 1,
+    };
+    let inodes = size / 100 * inode_percent / XFS_INODE_BYTES;
+    backup.inodes.saturating_add(OWN_INODES) <= inodes && FileSystem::Xfs.content_bytes(backup) <= usable
+}
+
+fn ext4_holds(size: u64, backup: &Backup) -> bool {
+    let blocks = size / BLOCK;
+    let inodes = inode_count(size, backup.inodes);
+    let bitmaps_and_descriptors = 32 + (blocks / 200).min(30_000 + blocks / 8_192);
+    let kept_by_the_kernel = (blocks / 50).min(4_096);
+    let parts = [
+        FileSystem::Ext4.content_bytes(backup),
+        inodes.saturating_mul(EXT4_INODE_BYTES),
+        (ext4_journal_blocks(blocks) + bitmaps_and_descriptors + kept_by_the_kernel) * BLOCK,
+    ];
+    inodes <= blocks.max(GROUP_INODES_MAX) && parts.into_iter().fold(0, u64::saturating_add) <= size
+}
+
+fn ext4_journal_blocks(blocks: u64) -> u64 {
+    match blocks >> 10 {
         ..32 => 1 << 10,
         32..256 => 4 << 10,
         256..512 => 8 << 10,
@@ -58,20 +132,17 @@ fn overhead_blocks(blocks: u64) -> u64 {
         8_192..16_384 => 64 << 10,
         16_384..32_768 => 128 << 10,
         _ => 256 << 10,
-    };
-    let bitmaps_and_descriptors = 32 + (blocks / 200).min(30_000 + blocks / 8_192);
-    let kept_by_the_kernel = (blocks / 50).min(4_096);
-    journal + bitmaps_and_descriptors + kept_by_the_kernel
+    }
 }
 
 /// A size that holds a backup with space to spare, in whole MiB, if the `requested` bytes do not.
-pub fn larger_size(backup: &Backup, requested: i64) -> Option<i64> {
-    if holds(u64::try_from(requested).unwrap_or(0), backup) {
+pub fn larger_size(backup: &Backup, requested: i64, file_system: FileSystem) -> Option<i64> {
+    if holds(u64::try_from(requested).unwrap_or(0), backup, file_system) {
         return None;
     }
     let grown = |bytes: u64| bytes.saturating_add(bytes / 4 + (32 << 20)) >> 20 << 20;
     let mut size = grown(backup.bytes);
-    while i64::try_from(size).is_ok() && (size <= requested.unsigned_abs() || !holds(size, backup)) {
+    while i64::try_from(size).is_ok() && (size <= requested.unsigned_abs() || !holds(size, backup, file_system)) {
         size = grown(size);
     }
     Some(i64::try_from(size).unwrap_or(i64::MAX))
@@ -79,6 +150,7 @@ pub fn larger_size(backup: &Backup, requested: i64) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use super::FileSystem::{Ext4, Xfs};
     use super::*;
 
     fn files(mib: u64, inodes: u64, directories: u64) -> Backup {
@@ -93,21 +165,38 @@ mod tests {
             let size: u64 = mib << 20;
             let usable = (free_blocks - (size / BLOCK / 50).min(4_096)) * BLOCK;
             let backup = |bytes| Backup { bytes, ..files(0, 1, 1) };
-            assert!(!holds(size, &backup(usable)), "{mib} MiB");
-            assert!(holds(size, &backup(usable - size / 50)), "{mib} MiB");
+            assert!(!holds(size, &backup(usable), Ext4), "{mib} MiB");
+            assert!(holds(size, &backup(usable - size / 50), Ext4), "{mib} MiB");
         }
     }
 
     #[test]
     fn size_counts_the_file_system_and_the_inodes() {
         let claim = 32 << 20;
-        assert_eq!(larger_size(&files(32, 0, 0), claim), None, "an image needs only its own size");
-        assert_eq!(larger_size(&files(0, 10_000, 1), claim), None);
+        assert_eq!(larger_size(&files(32, 0, 0), claim, Ext4), None, "an image needs only its own size");
+        assert_eq!(larger_size(&files(0, 10_000, 1), claim, Ext4), None);
         assert!(inode_count(32 << 20, 10_000) > 12_000);
         for backup in [files(30, 2, 1), files(0, 500_000, 1), files(0, 8_000, 8_000), files(33, 0, 0)] {
-            let size = larger_size(&backup, claim).unwrap();
-            assert!(size > claim && larger_size(&backup, size).is_none(), "{backup:?}");
+            let size = larger_size(&backup, claim, Ext4).unwrap();
+            assert!(size > claim && larger_size(&backup, size, Ext4).is_none(), "{backup:?}");
         }
-        assert_eq!(larger_size(&files(u64::MAX >> 20, u64::MAX, u64::MAX), claim), Some(i64::MAX));
+        for file_system in [Ext4, Xfs] {
+            assert_eq!(larger_size(&files(u64::MAX >> 20, u64::MAX, u64::MAX), claim, file_system), Some(i64::MAX));
+        }
+    }
+
+    #[test]
+    fn xfs_estimate_is_just_below_what_a_mounted_file_system_has_free() {
+        // From statfs, after `mkfs.xfs -m rmapbt=1`.
+        for (mib, free_blocks) in
+            [(300, 55_328), (1_024, 232_766), (8_192, 2_032_636), (131_072, 32_887_585), (1_048_576, 263_158_743)]
+        {
+            let size: u64 = mib << 20;
+            let backup = |bytes| Backup { bytes, ..files(0, 1, 1) };
+            assert!(!holds(size, &backup(free_blocks * BLOCK), Xfs), "{mib} MiB");
+            assert!(holds(size, &backup(free_blocks * BLOCK - size / 200), Xfs), "{mib} MiB");
+        }
+        assert!(holds(16 << 20, &files(100, 150_000, 1), Xfs), "a small claim gets 300 MiB");
+        assert!(!holds(300 << 20, &files(0, 153_600, 1), Xfs), "inodes may take a quarter");
     }
 }

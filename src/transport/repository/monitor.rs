@@ -16,7 +16,8 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn progress(&self) -> Progress {
+    /// The bytes that the job has read or written, and their total.
+    pub fn progress(&self) -> Progress {
         Progress { bytes: self.bytes.load(Relaxed), total: self.total.load(Relaxed), ..Progress::default() }
     }
 

@@ -159,17 +159,19 @@ impl<'a> BackupVolume<'a> {
     /// that a restore gives a claim of `requested` bytes, or of the size that the restore would ask for.
     ///
     /// # Errors
-    /// When it cannot be created.
+    /// When it cannot be created, or is too small for a backup that cannot be written.
     pub async fn stage_drill(&self, backup: &Backup, requested: Option<i64>) -> Result<Option<Data>, String> {
         let requested = requested.unwrap_or_else(|| claims::capacity_bytes(&self.volume));
+        let file_system = self.local.as_ref().map_or("ext4", |local| &local.file_system);
+        let larger = space::larger_size(backup, requested, space::FileSystem::named(file_system));
         let volume = LocalVolume {
-            bytes: space::larger_size(backup, requested).unwrap_or(requested).unsigned_abs(),
+            bytes: larger.unwrap_or(requested).unsigned_abs(),
             is_block: self.is_block(),
-            file_system: self.local.as_ref().map_or_else(|| "ext4".to_owned(), |local| local.file_system.clone()),
+            file_system: file_system.to_owned(),
             restored_inodes: backup.inodes,
             ..LocalVolume::default()
         };
-        self.context.local.stage_drill(&volume, backup.bytes, self.scratch).await
+        self.context.local.stage_drill(&volume, backup, self.scratch).await
     }
 
     /// Whether its space is allocated in advance, so that writes to it cannot fill the disk.

@@ -31,9 +31,10 @@ fn damaged_file_is_named_and_the_others_are_restored_on_request() {
     let before = pod();
     let time = shop.subject(CLAIM)["lastBackup"]["time"].as_str().unwrap()[.."2026-12-01T12:00:00".len()].to_owned();
     let advice = &format!("lacks video. `barque restore --skip-damaged --at {time}Z`");
-    shop.refused("backup drill pvc/data-db-0 -n shop", advice);
+    // No drill has found the damage yet.
     shop.refused(RESTORE, advice);
     assert_eq!(pod(), before);
+    shop.refused("backup drill pvc/data-db-0 -n shop", advice);
 
     // A backup of the present files must not be taken for the damaged one.
     shop.back_up();

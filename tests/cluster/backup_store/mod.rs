@@ -19,6 +19,7 @@ mod sequences;
 mod servers;
 mod setup;
 mod site;
+mod space;
 mod succession;
 mod way_back;
 

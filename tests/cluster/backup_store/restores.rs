@@ -19,7 +19,7 @@ fn claim_is_restored_in_place_beside_itself_and_after_its_deletion() {
     shop.refused("restore pvc/data-db-0 -n shop --at 2020-01-01", "the oldest is of");
     shop.refused("restore pvc/data-db-0", "check its name and -n");
     shop.refused("restore pvc/data-db-0 -n shop --as data-db-0", "choose another name");
-    assert!(shop.ok("restore pvc/data-db-0 -n shop --dry-run").contains("Its pods are stopped"));
+    assert!(shop.ok("restore pvc/data-db-0 -n shop --dry-run").contains("pods are stopped"));
     assert_eq!(shop.read("shop", CLAIM), "unsaved");
 
     let copy = format!("restore pvc/data-db-0 -n shop --at {first} --as old");
@@ -65,7 +65,7 @@ fn pod_waits_during_a_failing_restore_and_cancel_returns_the_former_volume() {
     let shop = Shop::protected(1, 2);
     shop.write("unsaved");
     shop.server.proxy.set(Behavior::Refuse(&["get ", "claims/", "/data/", "range:"], 403));
-    shop.refused("restore pvc/data-db-0 -n shop", "--cancel");
+    shop.refused("restore pvc/data-db-0 -n shop --skip-verify", "--cancel");
     assert_eq!(shop.finding("restore-failed").as_deref(), Some("warning"));
     assert!(shop.why("statefulset/db").contains("The restore of PersistentVolumeClaim shop/data-db-0 failed"));
     until("a refused mount", || {

@@ -184,6 +184,9 @@ pub struct RestoreArgs {
     /// Restore the intact files of a damaged backup, and name the others
     #[arg(long)]
     pub skip_damaged: bool,
+    /// Stop the claim's pods without first downloading the backup to verify it
+    #[arg(long, conflicts_with_all = ["copy", "volume", "cancel"])]
+    pub skip_verify: bool,
     /// Give the claim this volume back, which an earlier restore has replaced
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     #[arg(conflicts_with_all = ["at", "copy", "size", "again", "skip_damaged", "cancel"])]

@@ -27,12 +27,19 @@ pub struct NewVolume {
     pub claim: PersistentVolumeClaim,
     /// The space of its data, which counts if its class reserves none.
     pub bytes: i64,
+    /// Set if the claim's present volume is deleted first: the space that this frees if the volume has reserved none.
+    pub freed_bytes: Option<i64>,
 }
 
-/// Returns for each claim why it cannot get a new volume beside its present one, or why its pods could not start with that.
+/// Returns for each claim why it cannot get a new volume, or why its pods could not start with that.
 /// Each claim takes space from those after it. Reads all pods.
 pub fn try_new_volumes(state: &State, wanted: &[NewVolume]) -> Vec<Result<(), String>> {
     let mut trial = Trial { state, mirror: Mirror::list(state), placed: BTreeSet::new() };
+    for one in wanted {
+        if let Some(bytes) = one.freed_bytes {
+            trial.delete_volume(&one.claim, bytes);
+        }
+    }
     let keys: Vec<ClaimKey> = wanted.iter().map(|one| trial.unbind(&one.claim)).collect();
     let pods: Vec<Vec<Arc<PodInfo>>> = keys.iter().map(|key| trial.returning_pods(key)).collect();
     for key in &keys {
@@ -51,6 +58,20 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
+    /// Frees the space of a claim's present volume.
+    fn delete_volume(&mut self, claim: &PersistentVolumeClaim, unreserved: i64) {
+        let snapshot = &mut self.mirror.snapshot;
+        let Some(name) = claims::bound_volume(claim) else { return };
+        let Some(volume) = snapshot.storage.volumes.get(name).cloned() else { return };
+        snapshot.storage.set_volume(name, None);
+        if claims::reserved_bytes(&volume) == 0
+            && let Some(host) = claims::local_node(&volume)
+        {
+            snapshot.storage.reserve(host, -i128::from(unreserved));
+        }
+        snapshot.update_volume_room();
+    }
+
     /// Puts a claim into the snapshot as a restore leaves it to the scheduler.
     fn unbind(&mut self, claim: &PersistentVolumeClaim) -> ClaimKey {
         let storage = &mut self.mirror.snapshot.storage;

@@ -85,6 +85,12 @@ impl Class {
         !self.is_local() && self.provisioner != NO_PROVISIONER
     }
 
+    /// The file system of the class's local volumes.
+    pub fn file_system(&self) -> &str {
+        let named = self.parameters.get("csi.storage.k8s.io/fstype").or_else(|| self.parameters.get("fsType"));
+        named.map_or("ext4", String::as_str)
+    }
+
     /// Whether a local volume takes its room from the beginning.
     pub fn reserves(&self) -> bool {
         self.parameters.get(RESERVE).is_none_or(|value| value != "false") || self.has_replicas()

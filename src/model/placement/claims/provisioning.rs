@@ -44,7 +44,6 @@ pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copi
     let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
     let (uid, restore) = (metadata["uid"].as_str().unwrap_or_default(), metadata["annotations"][RESTORE].as_str());
     let name = restore.map_or_else(|| format!("pvc-{uid}"), |restore| restored_volume(uid, restore));
-    let kind = class.parameters.get("csi.storage.k8s.io/fstype").or_else(|| class.parameters.get("fsType"));
     let mut volume = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolume",
@@ -64,7 +63,7 @@ pub fn new_volume(claim: &Value, class: &Class, node: &str, copied: Option<&Copi
             "csi": {
                 "driver": DRIVER,
                 "volumeHandle": name,
-                "fsType": kind.map_or("ext4", String::as_str),
+                "fsType": class.file_system(),
                 "volumeAttributes": {RESERVED: class.reserves().to_string()},
             },
             "nodeAffinity": only_on(&[node]),

@@ -18,6 +18,10 @@ use state::level::CHECKED_RESTORES;
 use super::sealed;
 use super::service::{Opened, Service, refused};
 
+const WITHOUT_SPACE: &str = "a restore without space for both volumes";
+/// What a node leaves free when it fills a volume that reserves no space.
+const SPARE_BYTES: u64 = 256 << 20;
+
 /// Returns for each restore why it cannot begin: for lack of size, quota, capacity, or a node for its pods.
 pub(super) async fn check(service: &Service, planned: Vec<PlannedRestore>) -> Result<Vec<Option<String>>, Status> {
     let opened = service.open().await?;
@@ -41,14 +45,39 @@ fn refusals(opened: &Opened, planned: &[PlannedRestore]) -> Vec<Option<String>> 
     }
     let results = scheduler::try_new_volumes(&opened.state, &volumes);
     for ((position, volume), result) in positions.into_iter().zip(&volumes).zip(results) {
-        let Err(mut reason) = result else { continue };
-        if usable_volume(&opened.state, &volume.claim).is_some_and(|present| claims::reserved_bytes(&present) > 0) {
-            reason += ". Its present volume keeps its space until the restore is complete; to do without that way back, scale \
-                       its workload to zero and delete the claim first";
+        refusals[position] = result.err();
+        if refusals[position].is_none() && volume.freed_bytes.is_some() {
+            refusals[position] = check_deletion(&opened.state, &volume.claim).err().map(|status| status.message);
         }
-        refusals[position] = Some(reason);
     }
     refusals
+}
+
+/// Checks that a claim's present volume may be deleted to make space for the new one.
+fn check_deletion(state: &State, claim: &PersistentVolumeClaim) -> Result<(), Status> {
+    require_level(state, WITHOUT_SPACE)?;
+    let Some(present) = usable_volume(state, claim) else { return Ok(()) };
+    if present.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete") {
+        return Ok(());
+    }
+    let name = present.metadata.name.as_deref().unwrap_or_default();
+    Err(refused(format!(
+        "there is no space for a new volume beside {name}, which is to be retained: set its reclaim policy to Delete, or \
+         raise volumesSize"
+    )))
+}
+
+/// An estimate of the space that the deletion of a claim's volume frees if that has reserved none: the size of its newest
+/// backup. `None` if the claim has no local volume on a node that is up.
+fn freed_bytes(state: &State, claim: &PersistentVolumeClaim, record: &Record) -> Option<i64> {
+    let present = usable_volume(state, claim).filter(|present| claims::is_local(present))?;
+    // A node purges no plain directory to make space, and the size of a block volume's backup includes its holes.
+    let is_plain = present.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(claims::USED));
+    let is_block = present.spec.as_ref().is_some_and(|spec| spec.volume_mode.as_deref() == Some("Block"));
+    match record.backups.last() {
+        Some(newest) if !is_plain && !is_block => i64::try_from(newest.bytes).ok(),
+        _ => Some(0),
+    }
 }
 
 /// Checks what concerns only one restore, and returns the volume that it needs. It needs none if it replaces a restore in
@@ -66,10 +95,10 @@ fn new_volume(
     let source = opened.source(&request.source)?;
     let backup = find_backup(&source, &request.snapshot)?;
     let stored = opened.state.get(&Key::new("persistentvolumeclaims", namespace, name));
-    let mut is_in_progress = false;
+    let mut target = Record::default();
     let mut claim: PersistentVolumeClaim = if stored.is_some() {
         let (subject, claim) = find_claim(&opened.state, &request.target)?;
-        is_in_progress = opened.record(&subject)?.restore.is_some_and(|restore| !restore.is_return());
+        target = opened.record(&subject)?;
         PersistentVolumeClaim::clone(&claim)
     } else {
         views::from_value(manifest.clone()).map_err(Status::internal)?
@@ -77,19 +106,27 @@ fn new_volume(
     claim.metadata.namespace = Some(namespace.clone());
     claim.metadata.name = Some(name.clone());
     backups::check_quotas_for_size(&opened.state, &claim, request.size, usage).map_err(refused)?;
-    if is_in_progress {
+    if let Some(running) = target.restore.as_ref().filter(|restore| !restore.is_return()) {
+        if running.deletes_former && !request.deletes_former {
+            return Err(refused(format!("there is no space for both volumes of claim {name}: restore it by its name")));
+        }
         return Ok(None);
     }
     if let Some(stored) = stored {
         backups::check_quotas_for_pods(&opened.state, stored).map_err(refused)?;
     }
-    restore::check_target(&claim, &source.template, backup, request.size).map_err(refused)?;
+    let file_system = backups::file_system(&opened.state, &claim);
+    restore::check_target(&claim, &source.template, backup, request.size, file_system).map_err(refused)?;
     if let Some(size) = request.size {
         let resources = claim.spec.get_or_insert_default().resources.get_or_insert_default();
         let size = QuantityText(Quantity::from_bytes(size).to_string());
         resources.requests.get_or_insert_default().insert("storage".to_owned(), size);
     }
-    Ok(Some(NewVolume { claim, bytes: i64::try_from(backup.bytes).unwrap_or(i64::MAX) }))
+    let freed_bytes = if request.deletes_former { freed_bytes(&opened.state, &claim, &target) } else { None };
+    // The many claims of a namespace or a node share the spare bytes, and have no pods to lose.
+    let spare = if usable_volume(&opened.state, &claim).is_some() { SPARE_BYTES } else { 0 };
+    let bytes = i64::try_from(backup.bytes.saturating_add(spare)).unwrap_or(i64::MAX);
+    Ok(Some(NewVolume { claim, bytes, freed_bytes }))
 }
 
 /// Begins a restore, and returns the records of the target and, if that is another, of the source.
@@ -112,6 +149,9 @@ fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest)
     let mut target = opened.record(&subject)?;
     if wanted.skips_damaged {
         require_level(&opened.state, "--skip-damaged")?;
+    }
+    if wanted.deletes_former {
+        require_level(&opened.state, WITHOUT_SPACE)?;
     }
     if wanted.resumes
         && target.restore.as_ref().is_none_or(|it| it.is_cancelled || it.backup.snapshot != wanted.snapshot)
@@ -139,7 +179,10 @@ fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest)
     let size = wanted.size.or(previous.as_ref().and_then(|previous| previous.size));
     let skips_damaged =
         wanted.skips_damaged || (wanted.resumes && previous.as_ref().is_some_and(|it| it.skips_damaged));
-    restore::check_target(&claim, &source.template, &backup, size).map_err(refused)?;
+    let deletes_former =
+        wanted.deletes_former || (wanted.resumes && previous.as_ref().is_some_and(|it| it.deletes_former));
+    let file_system = backups::file_system(&opened.state, &claim);
+    restore::check_target(&claim, &source.template, &backup, size, file_system).map_err(refused)?;
     let is_repeated = |previous: &Restore| {
         (&previous.backup, previous.size, previous.skips_damaged) == (&backup, size, skips_damaged)
             && !previous.is_cancelled
@@ -154,7 +197,7 @@ fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest)
             if let Some(former) = &mut restore.former {
                 former.node.take_if(|node| is_lost(&opened.state, node));
             }
-            Restore { size, skips_damaged, ..restore }
+            Restore { size, skips_damaged, deletes_former, ..restore }
         }
     };
     if opened.foreign.is_some() {
@@ -192,8 +235,8 @@ pub(super) fn cancel(opened: &Opened, claim: &ClaimName) -> Result<Vec<Record>, 
     };
     if volume(&opened.state, &former.volume).is_none() {
         return Err(refused(format!(
-            "the former volume {} of claim {subject} was deleted: bring it back with `barque undelete pv/{0}`, or let the \
-             restore finish",
+            "the former volume {} of claim {subject} was deleted: let the restore finish, or run `barque undelete pv/{0}` \
+             if its node has not needed the space",
             former.volume
         )));
     }

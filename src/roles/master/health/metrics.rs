@@ -78,6 +78,9 @@ pub fn backup_store_exposition(store: Option<Overview>, now: Timestamp) -> Strin
     each("restore_seconds", "Duration of that drill's restore, or 0", &|it| {
         Some(it.last_drill.as_ref()?.millis.div_ceil(1_000))
     });
+    each("drill_read_only", "Whether that drill had no space to write the files", &|it| {
+        Some(it.has_read_only_drill().into())
+    });
     each("size_bytes", "Size of the files in the newest backup", &|it| Some(it.last_backup.as_ref()?.bytes));
     each("live", "Whether the newest backup is of live files, without a dump", &|it| Some(it.is_live().into()));
     each("overdue", "Whether a scheduled backup is more than six hours late", &|it| Some(it.is_overdue(now).into()));

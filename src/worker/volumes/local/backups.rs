@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 
 use backup_model::job::Data;
+use backup_model::space::FileSystem;
+use backup_model::{Backup, text};
 use base::blocking;
 
 use super::mapper::{self, Mapped};
@@ -163,21 +165,36 @@ impl LocalVolumes {
         self.create_in(scratch, volume, &[]).await.map(Some)
     }
 
-    /// Creates an empty volume for a drill, like the one that a restore would fill; `None` if the disk has too little space
-    /// for `bytes`. Only what is written takes space.
+    /// Creates an empty volume for a drill, like the one that a restore would fill. Only what is written takes space.
+    /// If the disk has too little for the backup, this checks that the backup would fit the volume, and returns `None`.
     pub async fn stage_drill(
         &self,
         volume: &LocalVolume,
-        bytes: u64,
+        backup: &Backup,
         scratch: &Scratch,
     ) -> Result<Option<Data>, String> {
-        if !scratch.has_space(bytes) {
+        let file_system = FileSystem::named(&volume.file_system);
+        let has_file_system = !volume.is_block && self.plain.is_none();
+        let may_write = scratch.has_space(file_system.content_bytes(backup));
+        if !may_write && !has_file_system {
             return Ok(None);
+        }
+        let needed = scratch::FREE_BYTES_MIN + file_system.journal_bytes(volume.bytes);
+        if has_file_system && image::free_bytes(&scratch.0)? < needed {
+            return Err(format!(
+                "the disk of the node's volumes lacks the {} for an empty scratch volume: free up disk space",
+                text::size(needed)
+            ));
         }
         let sparse = LocalVolume { name: DRILL.to_owned(), reserved: false, ..volume.clone() };
         // Otherwise ext4 would write all its inode tables in the background.
         let options: &[&str] = if volume.file_system == "ext4" { &["noinit_itable"] } else { &[] };
-        self.create_in(scratch, &sparse, options).await.map(Some)
+        let data = self.create_in(scratch, &sparse, options).await?;
+        if may_write {
+            return Ok(Some(data));
+        }
+        check_fit(&scratch.mount_point(), backup, file_system)?;
+        Ok(None)
     }
 
     /// Creates a volume in a scratch directory, and mounts it with these options instead of its own.
@@ -217,6 +234,24 @@ impl LocalVolumes {
         })
         .await
     }
+}
+
+/// Checks that the empty file system at a mount point has the bytes and the inodes for a backup.
+fn check_fit(point: &Path, backup: &Backup, file_system: FileSystem) -> Result<(), String> {
+    let found = nix::sys::statvfs::statvfs(point)
+        .map_err(|errno| format!("failed to read the free space of {}: {errno}", point.display()))?;
+    let free = found.blocks_available().saturating_mul(found.fragment_size());
+    let needed = file_system.content_bytes(backup);
+    if needed <= free && backup.inodes <= found.files_available() {
+        return Ok(());
+    }
+    Err(format!(
+        "the backup needs {} and {} inodes, but a restored volume would have {} and {}: enlarge the claim",
+        text::size(needed),
+        backup.inodes,
+        text::size(free),
+        found.files_available()
+    ))
 }
 
 /// The device is writable, so that the journal is replayed.

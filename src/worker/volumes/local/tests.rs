@@ -1,5 +1,6 @@
 //! Volumes on real loop devices.
 
+mod drills;
 mod faults;
 mod file_systems;
 

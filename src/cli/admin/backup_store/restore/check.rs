@@ -1,24 +1,22 @@
 //! The checks of a plan, before anything is changed: the store has each backup, and the cluster has the space, the quota and
 //! a node for each claim and its pods.
 
-use std::sync::Arc;
-
 use backup_model::api::{ClaimName, PlannedRestore, Request, RestoreRequest};
-use backup_model::job::{Operation, Output};
-use backup_model::{Backup, JobError, Record, RepositoryRef, restore, template, text};
-use bucket::Relay;
+use backup_model::space::FileSystem;
+use backup_model::{Backup, restore, template, text};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::storage::v1::StorageClass;
 use placement::claims;
 use serde_json::Value;
 
 use super::plan::{Plan, claims_path, decode, find};
+use super::source::Source;
 use crate::Error;
 use crate::admin::backup_store::args::{RestoreArgs, Target};
 use crate::admin::backup_store::connection::{Connection, refused};
 use crate::progress::Progress;
 
-/// The stack of a job's thread. Its depth is that of the backup's directories.
-const STACK_BYTES: usize = 8 << 20;
+const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 
 /// Checks all restores that a plan begins, and adds what it finds to the plan. The claims of a node are independent, so a
 /// refused one only leaves the plan.
@@ -42,7 +40,12 @@ pub async fn run(connection: &Connection, plan: &mut Plan, args: &RestoreArgs) -
         }
     }
     progress.done();
-    let answers = check_cluster(connection, &planned, args).await?;
+    let mut answers = check_cluster(connection, &planned, args).await?;
+    // A claim may lack only the space that its present volume takes.
+    if matches!(args.target, Target::Claim(_)) && answers.iter().any(Option::is_some) {
+        planned.iter_mut().for_each(|one| one.request.deletes_former = true);
+        answers = check_cluster(connection, &planned, args).await?;
+    }
     for (one, refusal) in planned.into_iter().zip(answers) {
         match refusal {
             Some(reason) => refusals.push(reason),
@@ -65,13 +68,8 @@ async fn check_claim(
     args: &RestoreArgs,
 ) -> Result<Value, Error> {
     let ClaimName { namespace, name } = request.target.clone();
-    let source = ClaimName { namespace: request.source.namespace.clone(), name: request.source.name.clone() };
-    let records = connection.records(&source).await?;
-    let record = records.iter().find(|record| record.subject == request.source);
-    let backup = record.and_then(|record| record.backups.iter().find(|backup| backup.snapshot == request.snapshot));
-    let (Some(record), Some(backup)) = (record, backup) else {
-        return Err(refused(format!("the backup of {} has expired: see `barque backup list`", request.source)));
-    };
+    let source = Source::of(connection, request).await?;
+    let Source { record, backup } = &source;
     if args.skip_damaged
         && args.at.is_none()
         && let Some(damaged) = record.superseded_damaged_backup()
@@ -83,41 +81,30 @@ async fn check_claim(
         )));
     }
     let present: Option<PersistentVolumeClaim> = find(&connection.client, &claims_path(&namespace), &name).await?;
-    let has_volume = present.as_ref().is_some_and(|claim| claims::bound_volume(claim).is_some());
     let claim = match present {
         Some(claim) => claim,
         None => check_creation(connection, plan, &request.target).await?,
     };
-    // Only a download finds corrupted data. That is worth its time if pods would otherwise stop for a restore that fails.
-    let is_suspect = backup.generation < record.generation && matches!(args.target, Target::Claim(_));
-    let found = read(connection, record, backup, is_suspect && has_volume && !args.skip_damaged).await?;
-    let is_damaged = found.as_ref().map_or_else(|it| it.is_damage, |it| it.damage.is_some() || it.has_rebuilt_index);
-    if is_damaged && !args.dry_run && connection.foreign.is_none() {
-        connection.ask_if_known::<()>(Request::ReportDamage(record.subject.clone(), backup.generation)).await?;
+    let found = source.read_directories(connection, args).await?;
+    if let Some(damage) = &found.damage {
+        plan.lines.push(format!("Claim {namespace}/{name} will lack {damage}, because {}.", damage.cause));
     }
-    let unreadable = |error: JobError| {
-        let remedy = if error.is_damage { ". --at chooses another backup" } else { "" };
-        refused(format!("failed to read the backup of {} of {:.0}: {error}{remedy}", record.subject, backup.time))
+    let class: Option<StorageClass> = match claims::class_of(&claim) {
+        Some(class) if !class.is_empty() => find(&connection.client, CLASSES, class).await?,
+        _ => None,
     };
-    let found = found.map_err(unreadable)?;
-    match &found.damage {
-        Some(damage) if args.skip_damaged => {
-            plan.lines.push(format!("Claim {namespace}/{name} will lack {damage}, because {}.", damage.cause));
-        }
-        Some(damage) => return Err(unreadable(JobError::damaged_files(damage, backup.time))),
-        None => {}
-    }
+    let file_system = FileSystem::for_restore(class.as_ref());
     // Release 0.4.0 did not count the files of a backup.
     let backup = Backup { inodes: found.inodes, directories: found.directories, ..backup.clone() };
     let size = request.size.unwrap_or_else(|| claims::requested_bytes(&claim));
-    if let Some(larger) = restore::larger_size(&backup, size)
+    if let Some(larger) = restore::larger_size(&backup, size, file_system)
         && !matches!(args.target, Target::Claim(_))
     {
         request.size = Some(larger);
         plan.lines
             .push(format!("Claim {namespace}/{name} grows to {} for its files.", text::size(larger.unsigned_abs())));
     }
-    restore::check_target(&claim, &record.template, &backup, request.size).map_err(refused)?;
+    restore::check_target(&claim, &record.template, &backup, request.size, file_system).map_err(refused)?;
     Ok(template::of(&claim))
 }
 
@@ -145,36 +132,6 @@ async fn check_creation(
         ))),
         Err(error) => Err(refused(format!("claim {namespace}/{name} cannot be created: {error}"))),
     }
-}
-
-/// Reads a backup's directories through a master, and with `reads_data` its files too. The inner error is the store's.
-async fn read(
-    connection: &Connection,
-    record: &Record,
-    backup: &Backup,
-    reads_data: bool,
-) -> Result<Result<Output, JobError>, Error> {
-    let password = connection.ask(Request::Password(record.subject.clone())).await?;
-    let source = RepositoryRef { subject: record.subject.clone(), generation: backup.generation, password };
-    let for_check = connection.files();
-    let for_salvage = connection.files();
-    let runtime = tokio::runtime::Handle::current();
-    let execute = move |files: Relay, operation| {
-        let files = Box::new(files);
-        repository::execute(files, &source, operation, Box::new(std::io::empty()), (runtime.clone(), &Arc::default()))
-    };
-    let snapshot = backup.snapshot.clone();
-    let job = move || -> Result<Output, JobError> {
-        let mut found = execute(for_check, Operation::Check { snapshot: snapshot.clone() })?;
-        if reads_data {
-            found.damage = execute(for_salvage, Operation::Salvage { snapshot, target: None })?.damage;
-        }
-        Ok(found)
-    };
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || sender.send(job()).is_ok());
-    thread.map_err(|error| refused(format!("failed to start a thread: {error}")))?;
-    receiver.await.map_err(|_| refused(format!("the check of the backup of {} has crashed", record.subject)))
 }
 
 /// Returns for each restore why the cluster would refuse it.

@@ -19,8 +19,6 @@ use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::{Connection, newest, refused};
 
 pub const VOLUMES: &str = "/api/v1/persistentvolumes";
-const NOT_SHARED: &str = "All its pods must then run on one node, and its manifest must not set volumeName. To keep its \
-    volume, restore with --as and copy the files.";
 const NO_ANNOTATIONS: &str = "Its annotations were not kept. If Helm installed it, set meta.helm.sh/release-name and \
     meta.helm.sh/release-namespace again.";
 /// For this long after a restore, the same command is taken for a repetition.
@@ -76,8 +74,9 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
         plan.lines.extend(deleted::newer_data(connection, &source).await);
     }
     plan.add(target.clone(), (record, backup), args.size);
-    let claim = match present {
-        Some(claim) => claim,
+    match present {
+        Some(claim) if claims::restore_of(&claim).is_none() => plan.replaced = volume,
+        Some(_) => {}
         None => {
             let manifest = if target != source {
                 template::copy(&record.template, &target.name)
@@ -87,16 +86,7 @@ pub async fn of_claim(connection: &Connection, source: ClaimName, args: &Restore
                 plan.lines.push(NO_ANNOTATIONS.to_owned());
                 record.template.clone()
             };
-            decode(&plan.objects.steps.push_mut(creation(&target, manifest, args.size)).manifest)?
-        }
-    };
-    let is_local = volume.as_ref().is_none_or(claims::is_local);
-    if let Some(volume) = claims::bound_volume(&claim).filter(|_| claims::restore_of(&claim).is_none()) {
-        let kept = if is_local { "is kept for at least a day, unless its space is needed" } else { "is retained" };
-        plan.lines
-            .push(format!("Its pods are stopped, and start again on a new local volume. The volume {volume} {kept}."));
-        if !is_local {
-            plan.lines.push(NOT_SHARED.to_owned());
+            plan.objects.steps.push(creation(&target, manifest, args.size));
         }
     }
     // A claim that was deleted by mistake may have been replaced by an empty one, and that backed up.
@@ -168,9 +158,7 @@ pub async fn of_node(connection: &Connection, node: &str, at: Option<Timestamp>)
                 plan.failures
                     .push(format!("claim {} is being deleted: restore it by its name once it is gone", record.subject));
             }
-            Some(backup) => {
-                plan.add(target, (&record, backup), restore::larger_size(backup, claims::requested_bytes(&claim)))
-            }
+            Some(backup) => plan.add(target, (&record, backup), None),
             None => {
                 let ClaimName { namespace, name } = target;
                 let which = if record.backups.is_empty() { "" } else { " as old as --at" };

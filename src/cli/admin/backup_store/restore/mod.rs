@@ -7,9 +7,11 @@ mod deleted;
 mod download;
 mod existing;
 mod follow;
+mod in_place;
 mod namespace;
 mod other_cluster;
 mod plan;
+mod source;
 mod way_back;
 
 use std::io::IsTerminal;
@@ -45,6 +47,7 @@ pub async fn run(args: RestoreArgs) -> Result<(), Error> {
     };
     other_cluster::adapt(connection, &mut plan);
     Box::pin(check::run(connection, &mut plan, &args)).await?;
+    plan.lines.extend(in_place::describe(&plan, &args));
     let ways_back = way_back::commands(connection, &plan).await?;
     print!("{}", plan.lines.iter().map(|line| paragraph("", &printable(line))).collect::<String>());
     if !ways_back.is_empty() {
@@ -56,6 +59,7 @@ pub async fn run(args: RestoreArgs) -> Result<(), Error> {
         return if plan.failures.is_empty() { Ok(()) } else { Err(refused(plan.failures.join("; "))) };
     }
     confirm(&args)?;
+    Box::pin(in_place::verify(connection, &plan, &args)).await?;
     perform(connection, plan, &ways_back).await
 }
 
@@ -74,6 +78,7 @@ fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
         ("--cancel", args.cancel && !is_claim),
         ("--volume", args.volume.is_some() && !is_claim),
         ("--skip-damaged", args.skip_damaged && is_cron_jobs),
+        ("--skip-verify", args.skip_verify && !is_claim),
         ("--again", args.again && (!is_claim || args.copy.is_some())),
         ("--size", args.size.is_some() && !is_claim),
         ("--as", args.copy.is_some() && !is_claim && !is_namespace),

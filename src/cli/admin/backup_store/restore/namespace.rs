@@ -100,7 +100,7 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
         match record.and_then(|record| Some((record, record.backup_at(args.at)?))) {
             Some((record, backup)) => {
                 restore::hold(&mut step.manifest);
-                plan.add(target, (record, backup), restore::larger_size(backup, claims::requested_bytes(original)));
+                plan.add(target, (record, backup), None);
             }
             None if claims::bound_or_lost_volume(original).or(claims::restore_of(original)).is_none()
                 && claims::data_source(original).is_none() => {}

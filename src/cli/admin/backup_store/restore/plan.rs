@@ -6,6 +6,7 @@ use backup_model::{Backup, Consistency, Record, text};
 use base::percent::encode;
 use client::Client;
 use explain::undelete::Restoration;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::Value;
 use views::View;
 
@@ -20,6 +21,8 @@ pub struct Plan {
     pub objects: Restoration,
     /// The claims to fill.
     pub restores: Vec<RestoreRequest>,
+    /// The volume that the restore of one claim takes from its pods.
+    pub replaced: Option<PersistentVolume>,
     /// Requests that cannot be met. The command does the rest, and then fails with these.
     pub failures: Vec<String>,
 }
@@ -45,7 +48,13 @@ impl Plan {
             size,
             resumes: false,
             skips_damaged: false,
+            deletes_former: false,
         });
+    }
+
+    /// Whether a volume is deleted to make space for its replacement.
+    pub fn deletes_volume(&self) -> bool {
+        self.restores.iter().any(|request| request.deletes_former)
     }
 
     /// Follows a restore that is in progress.

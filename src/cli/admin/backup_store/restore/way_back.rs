@@ -46,6 +46,11 @@ pub async fn commands(connection: &Connection, plan: &Plan) -> Result<Vec<(Claim
             *command += &format!("  # needs cluster level {CHECKED_RESTORES_LEVEL}: run barque upgrade finish first");
         }
     }
+    if plan.deletes_volume() {
+        for (_, command) in &mut commands {
+            *command += "  # only if its node has not needed the space";
+        }
+    }
     Ok(commands)
 }
 

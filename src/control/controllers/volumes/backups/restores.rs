@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use backup_model::Record;
 use backup_model::restore::{Restore, Step};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use objects::quantity::Quantity;
 use objects::{Key, conditions, pod_phase};
 use placement::claims;
@@ -44,9 +44,18 @@ pub(super) fn advance(
             if let Some((volume, _)) = former {
                 set_policy(draft, volume, "Retain")?;
             }
+            delete_abandoned_volume(state, &claim, restore, draft)?;
             draft.edit_immutable(stored, |claim| unbind(claim, restore))?;
             restore.is_unbound = true;
         }
+        Step::DeleteFormer => match volume_in_the_way(state, &claim, restore)? {
+            None => restore.deletes_former = false,
+            Some(_) if active.is_empty() => {
+                restore.awaits_pod = true;
+                restore.waits_for = Some("a pod that uses the claim".to_owned());
+            }
+            Some(volume) => restore.waits_for = Some(delete_former(state, volume, draft)?),
+        },
         Step::Fill if claims::bound_volume(&claim).is_some() => {}
         Step::Fill => {
             restore.awaits_pod = active.is_empty();
@@ -55,8 +64,9 @@ pub(super) fn advance(
             }));
         }
         Step::Complete => {
-            let new = claims::bound_volume(&claim).and_then(|name| state.get(&Key::new(VOLUMES, "", name)));
-            if let Some(new) = new.filter(|_| restore.former.as_ref().is_some_and(|it| it.reclaim_policy == "Retain")) {
+            if restore.former.as_ref().is_some_and(|it| it.reclaim_policy == "Retain")
+                && let Some(new) = bound_volume(state, &claim)
+            {
                 set_policy(draft, new, "Retain")?;
             }
             // A node keeps a deleted volume for a day. A driver does not, and a node that is down may have newer data.
@@ -71,6 +81,8 @@ pub(super) fn advance(
             record.restored = record.restore.take().map(|restore| restore.backup.snapshot);
         }
         Step::Revert => {
+            // A cancellation can come too late for a volume that was to make space.
+            let former = former.filter(|(volume, _)| !(restore.deletes_former && volume.meta().deleting));
             let Some((volume, former)) = former else {
                 restore.waits_for = Some("another `barque restore`, because the former volume is gone".to_owned());
                 return Ok(());
@@ -92,6 +104,66 @@ pub(super) fn advance(
         }
     }
     Ok(())
+}
+
+/// The former volume, if it may be deleted and the new one still needs its space.
+fn volume_in_the_way<'a>(
+    state: &'a State,
+    claim: &PersistentVolumeClaim,
+    restore: &Restore,
+) -> Result<Option<&'a Arc<Stored>>, Error> {
+    let Some(former) = &restore.former else { return Ok(None) };
+    if former.node.is_none() || former.reclaim_policy != "Delete" {
+        return Ok(None);
+    }
+    if let Some(new) = bound_volume(state, claim) {
+        let new = new.typed::<PersistentVolume>()?;
+        // The scheduler finds space only for a volume that reserves it.
+        if claims::reserved_bytes(&new) > 0 || claims::local_node(&new) != former.node.as_deref() {
+            return Ok(None);
+        }
+    }
+    Ok(state.get(&Key::new(VOLUMES, "", &former.volume)))
+}
+
+/// Takes the next step to delete the former volume, and returns what the restore waits for.
+fn delete_former(state: &State, stored: &Stored, draft: &mut Draft) -> Result<String, Error> {
+    let volume = stored.typed::<PersistentVolume>()?;
+    let node = claims::local_node(&volume).unwrap_or_default();
+    if !is_ready(state, node) {
+        return Ok(format!("node {node} to be ready"));
+    }
+    if !has_delete_policy(&volume) {
+        set_policy(draft, stored, "Delete")?;
+    } else if !stored.meta().deleting {
+        draft.delete(stored, &background(), base::clock::now())?;
+    }
+    Ok(format!("the deletion of its former volume {}", stored.key.name))
+}
+
+/// Deletes the volume of an unfinished restore that this one replaces. Otherwise that volume would keep its space until
+/// the claim has the next one.
+fn delete_abandoned_volume(
+    state: &State,
+    claim: &PersistentVolumeClaim,
+    restore: &Restore,
+    draft: &mut Draft,
+) -> Result<(), Error> {
+    let Some(stored) = bound_volume(state, claim) else { return Ok(()) };
+    let volume = stored.typed::<PersistentVolume>()?;
+    let is_former = restore.former.as_ref().is_some_and(|former| *former.volume == *stored.key.name);
+    if !is_former && claims::is_local(&volume) && has_delete_policy(&volume) {
+        draft.delete(stored, &background(), base::clock::now())?;
+    }
+    Ok(())
+}
+
+fn bound_volume<'a>(state: &'a State, claim: &PersistentVolumeClaim) -> Option<&'a Arc<Stored>> {
+    state.get(&Key::new(VOLUMES, "", claims::bound_volume(claim)?))
+}
+
+fn has_delete_policy(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete")
 }
 
 /// Deletes the pods that a controller will replace, and returns what the restore waits for.

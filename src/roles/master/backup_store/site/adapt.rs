@@ -269,7 +269,7 @@ fn restore_claim(
     // Cancelling must not give a rehearsal the original's volume.
     restore.former.take_if(|former| request.rehearsal && former.node.is_none());
     record.restore = Some(Restore {
-        size: restore::larger_size(&backup, claims::requested_bytes(&claim)),
+        size: restore::larger_size(&backup, claims::requested_bytes(&claim), backups::file_system(state, &claim)),
         awaits_nodes: Some((state.count(&"nodes".into()).min(AWAITED_NODES_MAX), base::clock::now() + NODES_WAIT)),
         ..restore
     });

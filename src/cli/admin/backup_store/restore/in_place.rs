@@ -1,0 +1,72 @@
+//! A restore that replaces a claim's volume: what becomes of that volume, and the verification that protects it and its pods.
+
+use std::io::IsTerminal;
+
+use placement::claims;
+
+use super::plan::Plan;
+use super::source::Source;
+use crate::Error;
+use crate::admin::backup_store::args::RestoreArgs;
+use crate::admin::backup_store::connection::{Connection, refused};
+
+const STOPPED: &str = "The claim's pods are stopped, and start again on a new local volume.";
+const NOT_KEPT: &str = "There is no space for both volumes, so the former one CANNOT BE KEPT. It is deleted once the whole \
+    backup is verified, and what was written since the backup is lost. To keep it, add a node or raise volumesSize.";
+const NOT_SHARED: &str = "All its pods must then run on one node, and its manifest must not set volumeName. To keep its \
+    volume, restore with --as and copy the files.";
+const VERIFIED: &str = "Before any pod stops, this command downloads the whole backup to verify it. If the application is \
+    down already, --skip-verify saves that time.";
+
+/// The lines of a checked plan about the replaced volume.
+pub fn describe(plan: &Plan, args: &RestoreArgs) -> Vec<String> {
+    if plan.deletes_volume() {
+        return vec![STOPPED.to_owned(), NOT_KEPT.to_owned()];
+    }
+    let Some(volume) = &plan.replaced else { return Vec::new() };
+    let name = volume.metadata.name.as_deref().unwrap_or_default();
+    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+    let fate = if claims::is_local(volume) && policy == Some("Delete") {
+        "is kept for a day, unless another volume or restore needs its space"
+    } else {
+        "is retained"
+    };
+    let mut lines = vec![format!("{STOPPED} The volume {name} {fate}.")];
+    if !claims::is_local(volume) {
+        lines.push(NOT_SHARED.to_owned());
+    }
+    if needs_verification(plan, args) {
+        lines.push(VERIFIED.to_owned());
+    }
+    lines
+}
+
+/// Refuses a confirmed plan that would stop pods or delete a volume for a damaged backup.
+pub async fn verify(connection: &Connection, plan: &Plan, args: &RestoreArgs) -> Result<(), Error> {
+    if plan.deletes_volume() && !args.yes && !std::io::stdin().is_terminal() {
+        return Err(refused(
+            "the claim's former volume cannot be kept: pass --yes to accept that. Nothing was changed",
+        ));
+    }
+    if !needs_verification(plan, args) {
+        return Ok(());
+    }
+    for request in &plan.restores {
+        let source = Source::of(connection, request).await?;
+        let found = source.read_data(connection, args).await;
+        let found = found.map_err(|error| refused(format!("{error}. Nothing was changed")))?;
+        if let Some(damage) = found.damage {
+            return Err(refused(format!(
+                "the backup lacks {damage}, and the volume of claim {} may have the last good copy: make space for both \
+                 volumes, or save those files and delete the claim first. Nothing was changed",
+                request.target.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// No flag skips the verification before a volume is deleted.
+fn needs_verification(plan: &Plan, args: &RestoreArgs) -> bool {
+    plan.deletes_volume() || (plan.replaced.is_some() && !args.skip_verify && !args.skip_damaged)
+}

@@ -1,0 +1,88 @@
+//! Restores of a claim that takes more than half of its only node.
+
+use std::fs;
+
+use harness::s3::{self, Behavior};
+use objects::quantity::Quantity;
+use serde_json::Value;
+use testkit::{require, until};
+
+use super::{CLAIM, NEEDS, Shop};
+
+const RESTORE: &str = "restore pvc/data-db-0 -n shop --again";
+
+/// Gives the claim two thirds of its node, and returns the name of its volume.
+fn enlarge(shop: &Shop) -> String {
+    let node: Value = serde_json::from_str(&shop.kubectl("get node node-1 -o json")).unwrap();
+    let capacity = Quantity::from_value(&node["status"]["allocatable"]["volumes.barque/room"]).unwrap().to_bytes();
+    shop.ok(&format!("{RESTORE} --size {}Mi", (capacity >> 20) * 2 / 3));
+    shop.await_pod("shop", "db-0");
+    shop.kubectl("get pvc data-db-0 -o jsonpath={.spec.volumeName}")
+}
+
+#[test]
+fn volume_is_deleted_for_space_only_with_consent_and_an_intact_backup() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::start(1, 1);
+    let store = shop.server.file("store");
+    fs::create_dir(&store).unwrap();
+    shop.kubectl("annotate pvc data-db-0 backup.barque/schedule=never");
+    shop.ok(&format!("backup enable {} --recovery-file {}", store.display(), shop.server.file("key").display()));
+    let intact = format!("{RESTORE} --at {}", shop.back_up());
+    let volume = enlarge(&shop);
+    let shell =
+        |script: String| harness::fixture::run(std::process::Command::new("sh").args(["-ec", &script])).unwrap();
+    shell(format!("head -c 2M /dev/urandom > {}/video", shop.volume("shop", CLAIM).display()));
+    let damaged = format!("{RESTORE} --at {}", shop.back_up());
+    let pack = format!("$(find {}/claims -size +1000k)", store.display());
+    shell(format!("head -c 16 /dev/zero | dd of={pack} bs=1 seek=1000000 conv=notrunc status=none"));
+    shop.write("unsaved");
+
+    let pod = || shop.kubectl("get pod db-0 -o jsonpath={.metadata.uid},{.metadata.deletionTimestamp}");
+    let before = pod();
+    let plan = shop.ok(&format!("{intact} --dry-run"));
+    assert!(plan.contains("CANNOT BE KEPT") && !plan.contains("is kept"), "{plan}");
+    shop.refused(&intact, "pass --yes");
+    shop.refused(&format!("{damaged} --yes --skip-verify"), "lacks video");
+    shop.refused(&format!("{damaged} --yes --skip-damaged"), "the last good copy");
+    let set_policy = |policy: &str| {
+        shop.kubectl(&format!(r#"patch pv {volume} -p {{"spec":{{"persistentVolumeReclaimPolicy":"{policy}"}}}}"#))
+    };
+    set_policy("Retain");
+    shop.refused(&format!("{intact} --yes"), "set its reclaim policy to Delete");
+    set_policy("Delete");
+    assert_eq!(pod(), before);
+
+    shop.ok(&format!("{intact} --yes"));
+    shop.await_pod("shop", "db-0");
+    assert_eq!(shop.read("shop", CLAIM), "first");
+
+    // Only the node's capacity was too small, not its disk.
+    shop.ok(&format!("restore pvc/data-db-0 -n shop --volume {volume}"));
+    shop.await_pod("shop", "db-0");
+    assert_eq!(shop.read("shop", CLAIM), "unsaved");
+}
+
+#[test]
+fn restore_without_space_keeps_the_volume_until_a_pod_comes_and_can_be_repeated_after_a_failure() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::protected(1, 1);
+    enlarge(&shop);
+    shop.write("unsaved");
+    shop.kubectl("scale statefulset/db --replicas=0");
+    let cancel = "restore pvc/data-db-0 -n shop --cancel";
+    shop.ok(&format!("{RESTORE} --yes"));
+    shop.ok(cancel);
+    assert_eq!(shop.read("shop", CLAIM), "unsaved");
+
+    shop.ok(&format!("{RESTORE} --yes"));
+    shop.server.proxy.set(Behavior::Refuse(&["get ", "claims/", "/data/", "range:"], 403));
+    shop.kubectl("scale statefulset/db --replicas=1");
+    until("the failure of the download", || shop.finding("restore-failed"));
+    shop.refused(cancel, "was deleted");
+    shop.server.proxy.set(Behavior::Pass);
+    let mut repeated = shop.cluster.administer_in_background(RESTORE).unwrap();
+    assert!(until("the restore", || repeated.ended().unwrap()).success(), "{}", repeated.log());
+    shop.await_pod("shop", "db-0");
+    assert_eq!(shop.read("shop", CLAIM), "first");
+}
