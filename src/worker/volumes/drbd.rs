@@ -30,12 +30,12 @@ pub(crate) struct Listed {
     pub status: Status,
     /// The progress of the resynchronization that it receives, in steps of ten.
     pub percent: Option<u8>,
-    /// Whether it compares all blocks with its peer's, in a comparison that this node has started.
+    /// Whether it compares all blocks with its peer's.
     pub is_comparing: bool,
     /// How much its bitmap marks as different from the peer's.
     pub differing_kib: u64,
-    /// Whether it has sent requests that the peer has not answered.
-    pub awaits_peer: bool,
+    /// How many of its requests the peer has not answered.
+    pub unanswered: u64,
     /// The data that it has sent and received on this connection.
     pub traffic_kib: u64,
 }
@@ -138,7 +138,8 @@ fn parse(text: &str) -> BTreeMap<u32, Listed> {
                 }
                 _ => Connection::Connecting,
             };
-            let is_settled = state == "Connected" || state.starts_with("Verify");
+            let is_comparing = state.starts_with("Verify");
+            let is_settled = state == "Connected" || is_comparing;
             let status = Status {
                 is_primary: line.contains("ro:Primary"),
                 is_suspended: line.split_whitespace().last().is_some_and(|flags| flags.starts_with('s')),
@@ -149,12 +150,12 @@ fn parse(text: &str) -> BTreeMap<u32, Listed> {
                 has_new_generation: false,
             };
             let percent = (state == "SyncTarget").then_some(0);
-            all.insert(minor, Listed { status, percent, is_comparing: state == "VerifyS", ..Listed::default() });
+            all.insert(minor, Listed { status, percent, is_comparing, ..Listed::default() });
         } else if let Some(last) = all.values_mut().next_back() {
             let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
             if field(" ns:").is_some() {
                 last.differing_kib = number(" oos:");
-                last.awaits_peer = number(" pe:") > 0;
+                last.unanswered = number(" pe:");
                 last.traffic_kib = number(" ns:").wrapping_add(number(" nr:"));
             }
             // After a failed flush, DRBD only stops flushing.
@@ -293,15 +294,23 @@ impl Device {
         self.setup(&format!("resize {} --assume-peer-has-space", self.minor)).await
     }
 
-    /// Limits its resynchronizations and comparisons, in bytes a second. Only on a secondary: this waits for pending writes.
+    /// Limits its resynchronizations and comparisons, in bytes a second. A connected peer takes the limit over.
+    ///
+    /// Only on a secondary: this waits for pending writes.
     pub async fn set_rate(&self, rate: u64) -> Result<(), String> {
         self.setup(&format!("disk-options {} {}", self.minor, rate_options(rate))).await
     }
 
+    /// Sets the algorithm of comparisons. A peer takes it over on an open connection, but would refuse a different one at
+    /// the start of a connection.
+    pub async fn enable_comparisons(&self, addresses: [SocketAddr; 2]) -> Result<(), String> {
+        self.setup(&format!("net-options {} --verify-alg=sha256", ends(addresses))).await
+    }
+
     /// Starts to compare all blocks with the peer's, or resumes that. Differences are marked in both bitmaps.
-    pub async fn compare(&self, addresses: [SocketAddr; 2]) -> Result<(), String> {
-        // A peer takes the algorithm over on an open connection. At the start of one, it would refuse a difference.
-        self.setup(&format!("net-options {} --verify-alg=sha256", ends(addresses))).await?;
+    ///
+    /// Only while the peer answers: this waits for pending writes, and holds a lock that `resume-io` needs.
+    pub async fn compare(&self) -> Result<(), String> {
         self.setup(&format!("verify {}", self.minor)).await
     }
 
@@ -364,8 +373,8 @@ mod tests {
             "false false Connecting Outdated None None",
         ];
         assert_eq!(Vec::from_iter(shown), expected);
-        let counters = |minor| (listed[minor].differing_kib, listed[minor].traffic_kib, listed[minor].awaits_peer);
-        assert_eq!([counters(&7800), counters(&7801)], [(0, 0, false), (4, 3, true)]);
+        let counters = |minor| (listed[minor].differing_kib, listed[minor].traffic_kib, listed[minor].unanswered);
+        assert_eq!([counters(&7800), counters(&7801)], [(0, 0, 0), (4, 3, 3)]);
     }
 
     #[test]

@@ -87,12 +87,14 @@ def test_slow_disk_and_lost_disk_of_the_secondary_restart_no_pod(lab: Lab) -> No
         writer.await_writes(primary)
         disk_of[secondary.name].work()
 
-        assert writer.settle() == [primary, secondary]
-        disk_of[secondary.name].die()
-        await_named(cluster, writer, f"The copy on {secondary.name} has failed")
-        writer.await_writes(primary)
-        until("the device to go", lambda: not secondary.succeeds("grep cs: /proc/drbd"), every=2)
-        disk_of[secondary.name].repair()
+        disk = disk_of[secondary.name]
+        for fail in disk.die, disk.become_read_only:
+            assert writer.settle() == [primary, secondary]
+            fail()
+            await_named(cluster, writer, f"The copy on {secondary.name} has failed")
+            writer.await_writes(primary)
+            until("the device to go", lambda: not secondary.succeeds("grep cs: /proc/drbd"), every=2)
+            disk.repair()
 
         assert writer.settle() == [primary, secondary]
         assert writer.starts() == 1
@@ -114,6 +116,23 @@ def test_bad_block_on_the_only_current_copy_leaves_its_pod_running(lab: Lab) -> 
         assert not (lost := writer.lost()), lost
 
 
+def test_comparison_finds_a_bad_block_on_either_side_and_the_other_copy_serves(lab: Lab) -> None:
+    cluster = lab.replicas()
+    with disks(cluster) as disk_of:
+        writer = Writer(cluster)
+        primary, secondary = writer.settle()
+        offset = write_mark(writer, primary)
+        for damaged, intact in (secondary, primary), (primary, secondary):
+            disk_of[damaged.name].break_block(writer.image(), offset)
+            with settings([primary], "replicas: {compareEvery: 30s}"):
+                await_named(cluster, writer, f"The copy on {damaged.name} has failed")
+                writer.await_writes(intact)
+                disk_of[damaged.name].work()
+            assert writer.settle() == [intact, damaged]
+        assert MARK in writer.exec("cat /data/mark")
+        assert not (lost := writer.lost()), lost
+
+
 def test_comparison_finds_and_repairs_a_changed_block(lab: Lab) -> None:
     cluster = lab.replicas()
     writer = Writer(cluster)
@@ -121,7 +140,7 @@ def test_comparison_finds_and_repairs_a_changed_block(lab: Lab) -> None:
     block = write_mark(writer, secondary) // 4096
     options = f"bs=4k count=1 status=none {{}}={block}"
     secondary.run(f"dd if=/dev/zero of={writer.image()} oflag=direct conv=notrunc {options.format('seek')}")
-    with settings([secondary], "replicas: {compareEvery: 30s}"):
+    with settings([primary], "replicas: {compareEvery: 30s}"):
         writer.await_message("KiB different, which were copied from the primary")
         writer.await_message("found them equal")
     assert MARK in secondary.out(f"dd if={writer.image()} iflag=direct {options.format('skip')}")

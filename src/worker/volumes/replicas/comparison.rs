@@ -1,7 +1,8 @@
 //! The periodic comparison of two copies that are in sync. It finds differences and unreadable blocks while there is still
 //! a second copy.
 //!
-//! The secondary starts it: on a primary, `drbdsetup verify` waits for pending writes with a lock that `resume-io` needs.
+//! The primary starts it. A secondary that has started one can deadlock in the kernel when the primary's disk fails, as it
+//! does at a bad block: its receiver then waits for an extent that only a later packet on the same socket would unlock.
 
 use std::time::Duration;
 
@@ -12,7 +13,11 @@ use replica_model::{Phase, Record, Version};
 use super::replica::Replica;
 use crate::drbd;
 
-/// The comparisons of one secondary.
+/// How often, and how many times, the device's counters are read for an answer of the peer.
+const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const ANSWER_POLLS: u32 = 50;
+
+/// The comparisons of one primary.
 #[derive(Default)]
 pub(super) struct Comparer {
     /// The pairing in which a comparison is running.
@@ -20,7 +25,7 @@ pub(super) struct Comparer {
 }
 
 impl Comparer {
-    /// Starts a comparison that is due, or saves the result of one that has ended. The primary then connects again, which
+    /// Starts a comparison that is due, or saves the result of one that has ended. The worker then connects again, which
     /// copies the blocks that differ. `of_peer` is the last comparison that the other node has completed.
     pub async fn advance(
         &mut self,
@@ -29,7 +34,8 @@ impl Comparer {
         of_peer: Option<Comparison>,
     ) -> Result<(), String> {
         let context = replica.context.clone();
-        let _turn = context.starting_comparison.lock().await;
+        // A primary must not wait for another volume, because it may have to fence.
+        let turn = context.starting_comparison.try_lock();
         let devices = drbd::devices()?;
         let running = self.running.take();
         let (Phase::InSync(pairing), Some(own)) = (record.phase, devices.get(&replica.device.minor.into())) else {
@@ -54,14 +60,32 @@ impl Comparer {
             return replica.save(|saved| saved.first_in_sync = Some(now)).await;
         };
         let ends = [replica.saved.comparison, of_peer].into_iter().flatten().map(|comparison| comparison.ended);
-        let is_node_busy = devices.values().any(|device| device.is_comparing || device.percent.is_some());
+        let is_node_busy =
+            turn.is_err() || devices.values().any(|device| device.is_comparing || device.percent.is_some());
         if is_due(ends.max().unwrap_or(first_in_sync), now, context.replica_options.compare_every) && !is_node_busy {
-            replica.device.set_rate(context.replica_options.sync_rate).await?;
-            replica.device.compare(replica.connected_addresses()?).await?;
-            self.running = Some(pairing);
+            replica.device.enable_comparisons(replica.connected_addresses()?).await?;
+            if are_writes_answered(replica.device.minor.into()).await? {
+                replica.device.compare().await?;
+                self.running = Some(pairing);
+            }
         }
         Ok(())
     }
+}
+
+/// Whether no write waits for the peer, or the peer has just answered one. DRBD takes seconds to notice a dead peer, and
+/// [`drbd::Device::compare`] must not begin in that time.
+async fn are_writes_answered(minor: u32) -> Result<bool, String> {
+    let mut before = 0;
+    for _ in 0..ANSWER_POLLS {
+        let Some(listed) = drbd::devices()?.remove(&minor) else { break };
+        if listed.unanswered == 0 || listed.unanswered < before {
+            return Ok(listed.status.connection == Connection::Connected);
+        }
+        before = listed.unanswered;
+        tokio::time::sleep(ANSWER_POLL_INTERVAL).await;
+    }
+    Ok(false)
 }
 
 /// A time in the future counts by its distance too, so that a wrong clock does not end all comparisons.

@@ -38,7 +38,7 @@ impl Silences {
         let mut devices = Devices::new();
         for (minor, listed) in listing {
             let mut polls = 0;
-            if listed.status.connection == Connection::Connected && listed.awaits_peer {
+            if listed.status.connection == Connection::Connected && listed.unanswered > 0 {
                 if let Some((traffic_kib, earlier)) = before.get(minor)
                     && *traffic_kib == listed.traffic_kib
                 {
@@ -59,14 +59,14 @@ mod tests {
 
     #[test]
     fn device_is_silent_only_while_it_waits_without_traffic() {
-        let is_silent = |awaits_peer: bool, kib_per_poll: u64| {
+        let is_silent = |unanswered: u64, kib_per_poll: u64| {
             let status = Status { connection: Connection::Connected, ..Status::default() };
             let mut silences = Silences::default();
             (0..=u64::from(SILENT_POLLS)).any(|poll| {
-                let listed = Listed { status, awaits_peer, traffic_kib: poll * kib_per_poll, ..Listed::default() };
+                let listed = Listed { status, unanswered, traffic_kib: poll * kib_per_poll, ..Listed::default() };
                 silences.update(&BTreeMap::from([(7800, listed)]))[&7800].is_silent
             })
         };
-        assert_eq!([is_silent(true, 0), is_silent(true, 4), is_silent(false, 0)], [true, false, false]);
+        assert_eq!([is_silent(1, 0), is_silent(1, 4), is_silent(0, 0)], [true, false, false]);
     }
 }

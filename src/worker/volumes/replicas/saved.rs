@@ -56,7 +56,7 @@ pub(super) struct Saved {
     pub is_incomplete: bool,
     /// Whether the image was created empty, and no record has counted it as current.
     pub was_never_current: bool,
-    /// When it was first a current secondary, in Unix seconds. The first comparison is due one interval later.
+    /// When it was first the primary of two current copies, in Unix seconds. The first comparison is due one interval later.
     pub first_in_sync: Option<i64>,
     /// The last comparison that it has completed.
     pub comparison: Option<Comparison>,

@@ -1,14 +1,14 @@
 //! The loop of one replica: it takes the protocol's next step, exchanges records with the masters, and reports problems.
 
+mod report;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use placement::claims::replicas;
-use replica_model::api::{Comparison, DiskFault, Message, Report};
+use replica_model::api::{Comparison, Message, Report};
 use replica_model::drbd::{Connection, DiskState};
-use replica_model::{
-    Action, Attachments, Link, LocalState, Phase, REBUILD_AFTER, Record, Request, Version, decide, has_lost_data,
-};
+use replica_model::{Action, Attachments, Link, LocalState, Phase, REBUILD_AFTER, Record, Request, Version, decide};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -19,7 +19,6 @@ use super::read_test::ReadTest;
 use super::replica::Replica;
 use super::saved::Saved;
 use super::sockets;
-use super::watchdog::describe_stall;
 use crate::drbd;
 
 /// How often an idle replica's files are checked, and a failed creation or attachment is retried.
@@ -31,11 +30,8 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const DISK_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 /// How often the record is read while no watch shows the volume.
 const READ_INTERVAL: Duration = Duration::from_secs(60);
-/// How long steps fail before that is reported. A device stays busy for a moment after its pods were killed.
-const PATIENCE: Duration = Duration::from_secs(15);
 /// How long a primary waits for a requested takeover before it asks to continue alone.
 const TAKEOVER_DEADLINE: Duration = Duration::from_secs(20);
-const FAILURE_CHARS_MAX: usize = 400;
 
 /// What wakes a worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,7 +90,7 @@ struct Memory {
     comparer: Comparer,
     /// Whether a comparison has found differences, which only a new connection copies.
     has_differences: bool,
-    /// The peer's last comparison for which that was checked.
+    /// The last comparison for which that was checked.
     checked_comparison: Option<Comparison>,
     /// Whether the device of a retired primary is being removed.
     is_released: bool,
@@ -152,26 +148,6 @@ impl Worker {
                 () = tokio::time::sleep(pause) => {}
             }
         }
-    }
-
-    /// Notes an error, and returns the pause before the next attempt.
-    fn fail(&mut self, error: String) -> Duration {
-        let known = self.memory.failure.take();
-        if known.as_ref().is_none_or(|(known, _)| *known != error) {
-            tracing::warn!(volume = self.replica.files.name, error, "a step of a replica failed, retrying");
-        }
-        let since = known.map_or_else(Instant::now, |(_, since)| since);
-        self.memory.failure = Some((error.chars().take(FAILURE_CHARS_MAX).collect(), since));
-        let mut report = self.memory.report.take().unwrap_or_default();
-        report.failure = self.lasting_failure();
-        report.is_incomplete = Some(self.replica.saved.is_incomplete);
-        self.describe_disk(&mut report);
-        self.memory.report = Some(report);
-        if since.elapsed() > PATIENCE { CHECK_INTERVAL } else { RETRY }
-    }
-
-    fn lasting_failure(&self) -> Option<String> {
-        self.memory.failure.clone().filter(|(_, since)| since.elapsed() > PATIENCE).map(|(error, _)| error)
     }
 
     async fn step(&mut self, hint: &Hint) -> Result<Next, String> {
@@ -387,6 +363,7 @@ impl Worker {
             }
             if record.secondary.node == self.replica.context.node {
                 self.share_rate(hint).await?;
+            } else if local.is_published {
                 let of_peer = self.memory.peer.comparison;
                 Box::pin(self.memory.comparer.advance(&mut self.replica, record, of_peer)).await?;
             }
@@ -432,78 +409,17 @@ impl Worker {
             && (has_moved || self.may_grow() || self.memory.has_differences)
     }
 
-    /// Notes whether the peer's newest comparison has left differences. Called only after an answer of the masters, because
+    /// Notes whether the newest comparison has left differences. Called only after an answer of the masters, because
     /// a primary that disconnects has to reach them before its writes continue.
     fn note_differences(&mut self) {
-        if self.memory.checked_comparison == self.memory.peer.comparison {
+        if self.memory.checked_comparison == self.replica.saved.comparison {
             return;
         }
-        self.memory.checked_comparison = self.memory.peer.comparison;
+        self.memory.checked_comparison = self.replica.saved.comparison;
         let listed = drbd::devices().unwrap_or_default().remove(&self.replica.device.minor.into());
         self.memory.has_differences = listed.is_some_and(|listed| {
             listed.status.is_primary && listed.status.peer_disk == Some(DiskState::UpToDate) && listed.differing_kib > 0
         });
-    }
-
-    fn update_report(&mut self, record: &Record, local: &LocalState, hint: &Hint) {
-        let Replica { context, host, files, saved, .. } = &self.replica;
-        let ([image, _], before) = (files.paths(), self.memory.report.take().unwrap_or_default());
-        let is_primary = record.primary.node == context.node;
-        let loss = match local.has_data {
-            false if local.is_published => Some("was deleted or replaced, and lasts only until the node reboots"),
-            false if has_lost_data(record, local) => Some("is missing or truncated"),
-            true if has_lost_data(record, local) => Some("is damaged, or was restored from a snapshot"),
-            _ => None,
-        };
-        let loss = loss.filter(|_| is_primary).map(|loss| format!("{} or its metadata {loss}", image.display()));
-        let is_connected = local.device.is_some_and(|device| device.connection == Connection::Connected);
-        self.memory.has_differences &= is_connected;
-        self.memory.attempts.take_if(|_| is_connected);
-        let is_refused = self.memory.attempts.is_some_and(|(count, _)| count > 2);
-        let mut report = Report {
-            address: host.address().map(|address| SocketAddr::new(address, saved.port)),
-            handover: self.memory.handover.filter(|_| is_primary && !drbd::is_mounted(&self.replica.device.path())),
-            has_image: image.is_file(),
-            bytes: self.replica.extended_to,
-            is_published: local.is_published,
-            percent: hint.devices.get(&saved.port.into()).and_then(|listed| listed.percent),
-            failure: self.lasting_failure().or(loss).or(self.replica.drbd_error.clone()),
-            cannot_connect: is_primary
-                && !is_connected
-                && (before.cannot_connect || is_refused || local.has_connect_timed_out),
-            disk_fault: None,
-            broken_link: self.memory.link.broken_peer(),
-            was_refused: self.memory.link.was_refused(),
-            lacks_drbd: !local.has_drbd,
-            is_incomplete: Some(saved.is_incomplete),
-            can_keep_image: Some(files.has_space_for(saved.bytes)),
-            has_replaced_image: files.replaced_image().is_file(),
-            comparison: saved.comparison,
-        };
-        self.describe_disk(&mut report);
-        self.memory.report = Some(report);
-    }
-
-    /// Adds the fault of the disk to a report, in place of any other failure.
-    fn describe_disk(&self, report: &mut Report) {
-        let [image, _] = self.replica.files.paths();
-        let unreadable = self.memory.read_test.as_ref().and_then(ReadTest::failure);
-        let fault = match (&self.replica.write_error, unreadable) {
-            (Some(error), _) => Some((DiskFault::Failed, format!("its disk accepts no writes ({error})"))),
-            _ if self.memory.is_disk_detached => {
-                Some((DiskFault::Failed, format!("the disk of {} returns I/O errors", image.display())))
-            }
-            (None, Some(error)) => Some((DiskFault::Unreadable, error)),
-            (None, None) => None,
-        };
-        report.disk_fault = None;
-        if let Some((fault, failure)) = fault {
-            report.disk_fault = Some(fault);
-            report.failure = Some(failure.chars().take(FAILURE_CHARS_MAX).collect());
-        }
-        if let Some(stall) = self.replica.disk.borrow().stall {
-            describe_stall(stall, &image, report);
-        }
     }
 
     /// Sends its state, and saves what the masters answer. Returns whether that has changed anything.
