@@ -30,6 +30,7 @@ GROUPS = [
     # On lab.guests().
     "encryption",
     # On lab.replicas(), and only if they are named: `make test-replicas`.
+    "replica_upgrade",
     "replica_operations",
     "replica_failures",
     "replica_disks",

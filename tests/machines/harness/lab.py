@@ -65,6 +65,21 @@ class Lab:
         until("the volumes of earlier cases to go", lambda: not cluster.items("pv"), every=1)
         return cluster
 
+    def replicas_from(self, package: Path) -> Cluster:
+        """A new shared cluster for DRBD, formed with another package. The case must upgrade it, or call `retire`."""
+        self.retire(REPLICAS)
+        return self._shared(REPLICAS, self._form_replicas, package)
+
+    def install(self, machine: Machine, package: Path) -> None:
+        """Installs a package unless the machine has it, and restarts what was running."""
+        digest = hashlib.sha256(package.read_bytes()).hexdigest()
+        installed = machine.out(f"cat {INSTALLED} 2>/dev/null || true")
+        if installed != digest:
+            machine.install(package)
+            if installed:
+                machine.run("systemctl try-restart barque-master barque-node")
+            machine.write(INSTALLED, digest)
+
     def fresh(self, count: int = 1, package: Path | None = None) -> list[Machine]:
         """New machines with the package installed and nothing configured. They are removed after the case."""
         taken = {machine.name for machine in self.site.machines()}
@@ -106,7 +121,7 @@ class Lab:
     def _discard(self, names: tuple[str, ...]) -> None:
         on_each([machine for machine in self.site.machines() if machine.name in names], self.site.discard)
 
-    def _shared(self, names: tuple[str, ...], form: Callable[[Cluster], None]) -> Cluster:
+    def _shared(self, names: tuple[str, ...], form: Callable[[Cluster], None], package: Path | None = None) -> Cluster:
         if names not in self._clusters:
             if not self._keep:
                 # One at a time, or they would compete for the processors.
@@ -116,7 +131,7 @@ class Lab:
             machines = self.site.boot(*names)
             masters = machines[:3] if names in (TRIO, REPLICAS) else machines[:1]
             cluster = Cluster(masters, nodes=machines[-2:] if names in (GUESTS, REPLICAS) else machines)
-            on_each(machines, self._install)
+            on_each(machines, lambda machine: self.install(machine, package or self.package))
             if not machines[0].succeeds(f"test -e {FORMED}"):
                 form(cluster)
                 machines[0].write(FORMED, "")
@@ -128,15 +143,6 @@ class Lab:
             cluster.namespace = f"case-{time.time_ns() // 10**6}"
             cluster.kubectl(f"create namespace {cluster.namespace}")
         return cluster
-
-    def _install(self, machine: Machine) -> None:
-        digest = hashlib.sha256(self.package.read_bytes()).hexdigest()
-        installed = machine.out(f"cat {INSTALLED} 2>/dev/null || true")
-        if installed != digest:
-            machine.install(self.package)
-            if installed:
-                machine.run("systemctl try-restart barque-master barque-node")
-            machine.write(INSTALLED, digest)
 
     def _form_trio(self, cluster: Cluster) -> None:
         first, *others = cluster.masters
