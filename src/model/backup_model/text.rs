@@ -49,6 +49,7 @@ pub fn millis(millis: u64) -> String {
 /// How far a run is.
 pub fn progress(Progress { bytes, total, awaits_hook }: Progress) -> String {
     match bytes.saturating_mul(100).checked_div(total) {
+        None if awaits_hook && bytes > 0 => format!("waits for a hook ({} dumped)", size(bytes)),
         _ if awaits_hook => "waits for a hook".to_owned(),
         Some(percent) => format!("{}%", percent.min(99)),
         None if bytes == 0 => "running".to_owned(),

@@ -172,12 +172,11 @@ impl<'a> Claim<'a> {
     }
 }
 
-/// The output of a dump command. The group has a place whenever a block is passed on, but not while the command is slow.
+/// The output of a dump command, at the pace that the group's turn allows.
 fn in_blocks<'a>(output: Dump<'a>, turn: &'a Turn<'a>) -> Dump<'a> {
     let output: Dump<'a> = output.fuse().boxed();
     let blocks = futures::stream::try_unfold(output, move |mut output| async move {
-        let block = turn.wait_for_hook(next_block(&mut output)).await?;
-        turn.take_place().await;
+        let block = turn.wait_for_block(next_block(&mut output)).await?;
         Ok::<_, String>((!block.is_empty()).then_some((block, output)))
     });
     blocks.fuse().boxed()

@@ -16,6 +16,7 @@ use futures::{FutureExt, StreamExt};
 
 use self::turns::Places;
 use crate::context::Context;
+use crate::usage::machine;
 
 /// How long a stopping agent waits for [`clean_up`]. The next one does the rest.
 pub(crate) const CLEAN_UP_DEADLINE: std::time::Duration = std::time::Duration::from_secs(5);
@@ -25,7 +26,7 @@ pub(crate) async fn perform_runs(context: Arc<Context>) {
     let mut assigned = context.backup_runs.subscribe();
     let context = &*context;
     context.volumes.recover_from_backups().await;
-    let places = &Places::new();
+    let places = &Places::new(|| machine::memory().map(|memory| memory.available));
     // The post hooks that an earlier agent has left delay only the backups of their own namespace.
     let mut interrupted = FuturesUnordered::new();
     for (namespace, groups) in hooks::saved(context) {
