@@ -71,12 +71,10 @@ impl Files for Directory {
 
     fn create<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, bool> {
         self.run("write", path, move |root, path| {
-            let draft = path.with_file_name(format!("{DRAFT}{}", base::random::suffix(12)));
-            remove_abandoned_drafts(path.parent().unwrap_or(root));
-            let created = create(root, &draft, path, &content);
-            // It is absent after a rename, and after some failures.
-            let _ = fs::remove_file(&draft);
-            created
+            if path.try_exists()? {
+                return Ok(false);
+            }
+            write(root, path, &content, |draft| link_unless_present(draft, path))
         })
     }
 
@@ -108,6 +106,10 @@ impl Files for Directory {
 }
 
 impl Bucket for Directory {
+    fn replace<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, ()> {
+        self.run("write", path, move |root, path| write(root, path, &content, |draft| fs::rename(draft, path)))
+    }
+
     fn presign_read(&self, _: &str) -> Option<String> {
         None
     }
@@ -130,27 +132,44 @@ impl Bucket for Directory {
     }
 }
 
-fn create(root: &Path, draft: &Path, path: &Path, content: &[u8]) -> io::Result<bool> {
-    if path.try_exists()? {
-        return Ok(false);
-    }
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(root))?;
+/// Writes a file durably, as a draft to which `publish` gives the name `path`.
+fn write<T>(root: &Path, path: &Path, content: &[u8], publish: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    let directory = path.parent().unwrap_or(root);
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    remove_abandoned_drafts(directory);
+    let draft = directory.join(format!("{DRAFT}{}", base::random::suffix(12)));
+    let published = write_draft(&draft, content).and_then(|()| publish(&draft));
+    // The draft is absent after a rename, and after some failures.
+    let _ = fs::remove_file(&draft);
+    let published = published?;
+    sync_directories(root, path)?;
+    Ok(published)
+}
+
+fn write_draft(draft: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(draft)?;
     file.write_all(content)?;
-    file.sync_all()?;
+    file.sync_all()
+}
+
+fn link_unless_present(draft: &Path, path: &Path) -> io::Result<bool> {
     match fs::hard_link(draft, path) {
         Ok(()) => {}
         Err(_) if path.try_exists()? => return Ok(false),
         // SMB and many FUSE file systems have no hard links.
         Err(_) => fs::rename(draft, path)?,
     }
+    Ok(true)
+}
+
+fn sync_directories(root: &Path, path: &Path) -> io::Result<()> {
     for directory in path.ancestors().skip(1).take_while(|above| above.starts_with(root)) {
         match File::open(directory)?.sync_all() {
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {}
             synced => synced?,
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Removes the files that a process has left when it was killed more than a day ago. Only a writer does that: a cluster

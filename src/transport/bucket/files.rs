@@ -75,6 +75,9 @@ pub trait Files: Send + Sync {
 
 /// A store that is accessed with its own credentials.
 pub trait Bucket: Files {
+    /// Creates or overwrites a file in one step. Not for the files of a repository.
+    fn replace<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, ()>;
+
     /// A URL that reads this file; `None` for a directory.
     fn presign_read(&self, path: &str) -> Option<String>;
 

@@ -1,7 +1,8 @@
 //! The files of a backup store: in an S3 bucket or a directory ([`Bucket`]), or through masters ([`Relay`]). Also starts
 //! the child processes that work on them ([`job`]).
 //!
-//! Files are created and deleted, never changed. Paths are relative to the store and separated by slashes.
+//! Files are created and deleted. Only [`Bucket::replace`] changes one.
+//! Paths are relative to the store and separated by slashes.
 
 mod checksum;
 mod directory;

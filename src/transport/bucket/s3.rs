@@ -147,6 +147,14 @@ impl Files for S3 {
 }
 
 impl Bucket for S3 {
+    fn replace<'a>(&'a self, path: &'a str, content: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let checksum = Checksum::of(content.clone()).await?;
+            let url = self.put_url(path, Some(&checksum), false);
+            accept(self.client.put(&url, content, &checksum, false).await?, "write", path).map(drop)
+        })
+    }
+
     fn presign_read(&self, path: &str) -> Option<String> {
         Some(self.get_url(path).into())
     }

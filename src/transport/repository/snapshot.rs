@@ -170,6 +170,9 @@ fn rebuild_index(session: &Session) -> Result<Indexed, JobError> {
 }
 
 fn tree(repository: &Indexed, id: TreeId) -> Result<Tree, Unreadable> {
+    if repository.get_index_entry(&id).is_err() {
+        return Err(Unreadable::not_indexed(&id));
+    }
     let bytes = blob(repository, BlobType::Tree, *id)?;
     serde_json::from_slice(&bytes).map_err(|error| Unreadable(format!("directory {id} is invalid: {error}")))
 }

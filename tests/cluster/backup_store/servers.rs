@@ -114,7 +114,7 @@ fn empty_listing_hides_neither_the_owner_nor_the_backups_of_a_store() {
     shop.ok("backup disable");
     shop.ok(&enable.replace("/prod", "/next").replace("recovery.json", "next.json"));
     shop.ok("backup disable");
-    shop.server.proxy.set(Behavior::EmptyListings(&["state", "snapshots"]));
+    shop.server.proxy.set(Behavior::EmptyListings(&["state"]));
     shop.refused(&enable, "lists no intact backup of the state");
     shop.server.proxy.set(Behavior::EmptyListings(&["state%2f http"]));
     shop.ok(&enable);
@@ -124,6 +124,34 @@ fn empty_listing_hides_neither_the_owner_nor_the_backups_of_a_store() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::make(folder.path(), "new", "127.0.0.2", None);
     restore(&place, &shop.server.file("recovery.json"), &["--dry-run"]).unwrap();
+}
+
+#[test]
+fn site_restore_finds_an_unlisted_newest_state_and_names_a_lost_one() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::protected(1, 1);
+    let earlier = shop.server.paths(&["state/", "/snapshots/"]).unwrap();
+    let at = super::past_second();
+    shop.kubectl("create cronjob report --image=any --schedule=@yearly");
+    shop.ok("backup now state");
+    shop.cluster.barque(&["down"]).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::make(folder.path(), "new", "127.0.0.2", None);
+    let recovery = shop.server.file("recovery.json");
+
+    shop.server.proxy.set(Behavior::EmptyListings(&["state", "snapshots"]));
+    let plan = restore(&place, &recovery, &["--dry-run", "-o", "json"]).unwrap();
+    assert!(plan.contains(r#""cronJobs":1"#), "{plan}");
+
+    shop.server.proxy.set(Behavior::Pass);
+    for path in shop.server.paths(&["state/", "/snapshots/"]).unwrap() {
+        if !earlier.contains(&path) {
+            shop.server.request("DELETE", &path, &[]).unwrap();
+        }
+    }
+    let refusal = restore(&place, &recovery, &["--dry-run"]).unwrap_err();
+    assert!(refusal.contains("is missing") && refusal.contains("pass --at"), "{refusal}");
+    restore(&place, &recovery, &["--dry-run", "--at", &at]).unwrap();
 }
 
 #[test]

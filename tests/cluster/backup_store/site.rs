@@ -139,6 +139,8 @@ fn earlier_state_is_restored_with_the_newest_claims_if_the_last_one_is_damaged()
 
     let refusal = restore(&place, &recovery, &[]).unwrap_err();
     assert!(refusal.contains("is missing") && refusal.contains("pass --at"), "{refusal}");
+    let advised = refusal.split_whitespace().last().unwrap();
+    restore(&place, &recovery, &["--at", advised, "--dry-run"]).unwrap();
     let plan = restore(&place, &recovery, &["--at", &at, "-o", "json"]).unwrap();
     assert!(plan.contains(r#""shop/late":{"restored""#), "{plan}");
     assert_eq!(start(&place, &folder.path().join("kubeconfig")).1, "second");

@@ -15,8 +15,8 @@ use objects::Error;
 use registry::backups;
 use state::State;
 
-use super::owners;
 use super::state_files::{StateFiles, run_job};
+use super::{newest, owners};
 
 /// The content of a store.
 pub(super) struct Survey {
@@ -50,6 +50,9 @@ pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey
     }
     let generations = state_generations(&*bucket, owner.is_some()).await.map_err(failed)?;
     let mut backups = list_backups(recovery, &generations).await?;
+    if owner.is_some() {
+        backups.extend(newest::unlisted(&*bucket, &backups).await.map_err(failed)?);
+    }
     let newest = newest_state(scratch, recovery, &backups).await?;
     if let Some(newest) = &newest {
         backups.extend(unlisted_backups(&*bucket, &newest.remains.state, &backups).await.map_err(failed)?);

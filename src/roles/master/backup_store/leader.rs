@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::newest;
 use super::service::{Opened, Service};
 use super::state_files::{StateFiles, run_job};
 use super::succession::watch_owner;
@@ -90,7 +91,13 @@ async fn back_up(
     let time = base::clock::now();
     let operation = Operation::Backup { source, parent, time };
     let output = run_job(&opened.recovery, &record.subject, record.generation, operation).await?;
-    Ok(Outcome::BackedUp(Backup { time, ..output.into() }, None))
+    let backup = Backup { time, generation: record.generation, ..output.into() };
+    let bucket = opened.bucket().map_err(|status| status.message)?;
+    // The backup is complete, and a store that forbids overwriting must not fail it.
+    if let Err(error) = newest::write(&*bucket, &backup).await {
+        tracing::warn!(%error, "failed to mark the newest backup of the state; a restore depends on the store's listing");
+    }
+    Ok(Outcome::BackedUp(backup, None))
 }
 
 /// Downloads the state, loads it, and decrypts every Secret.

@@ -8,6 +8,7 @@ mod downloads;
 mod foreign;
 mod leader;
 mod namespaces;
+mod newest;
 mod nodes;
 mod owners;
 mod restores;

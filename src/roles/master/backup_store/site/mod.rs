@@ -66,10 +66,12 @@ impl Site {
                 None => read(&backups[position]).await,
             };
             let (authority, head, remains) = chosen.map_err(|reason| {
-                let earlier =
-                    backups[..position].last().map(|it| format!(". For the one before it, pass --at {:.0}", it.time));
-                let (time, earlier) = (backups[position].time, earlier.unwrap_or_default());
-                Error::Refused(format!("failed to read the backup of {time:.0}: {reason}{earlier}"))
+                let time = backups[position].time;
+                // `--at` cannot tell the backups of one second apart.
+                let earlier = backups[..position].iter().rfind(|it| it.time.as_second() < time.as_second());
+                let advice = earlier.map(|it| format!(". For the one before it, pass --at {:.0}", it.time));
+                let advice = advice.unwrap_or_default();
+                Error::Refused(format!("failed to read the backup of {time:.0}: {reason}{advice}"))
             })?;
             let catalog = catalog.as_ref().unwrap_or(&remains.state);
             let sealed =
