@@ -61,7 +61,9 @@ pub fn subject_of(state: &State, claim: &Stored) -> Subject {
         return own;
     }
     let typed = claim.typed::<PersistentVolumeClaim>().ok();
-    inheritance::subject_of(own, typed.as_deref().and_then(claims::bound_or_lost_volume), &named)
+    let volume = typed.as_deref().and_then(claims::bound_or_lost_volume);
+    let former_uid = typed.as_deref().and_then(|it| it.metadata.annotations.as_ref()?.get(inheritance::FORMER_UID));
+    inheritance::subject_of(own, volume, former_uid.map(String::as_str), &named)
 }
 
 fn stored_named<'a>(state: &'a State, claim: &Key) -> impl Iterator<Item = &'a Arc<Stored>> + use<'a> {

@@ -10,6 +10,8 @@ use placement::claims;
 
 use crate::{Record, Subject, Summary, template};
 
+/// The annotation with a claim's former uid. `barque undelete` sets it when it gives the claim its static volume back.
+pub const FORMER_UID: &str = "backup.barque/former-uid";
 /// The most heirs that a record lists. Earlier ones are needed only with old backups of the state.
 const HEIRS_MAX: usize = 32;
 
@@ -17,22 +19,29 @@ const HEIRS_MAX: usize = 32;
 ///
 /// `own` has the claim's present uid, `volume` is the volume that it is bound to, and `named` are the records of all
 /// claims that have had its name. A claim without backups that has the volume of a deleted one is that claim again,
-/// if that volume was provisioned for a claim. A static volume may have been wiped and created again under its name.
-pub fn subject_of(own: Subject, volume: Option<&str>, named: &[Arc<Summary>]) -> Subject {
+/// if that volume was provisioned for a claim. A static volume may have been wiped and created again under its name,
+/// so its claim also needs `former_uid`, the value of [`FORMER_UID`].
+pub fn subject_of(own: Subject, volume: Option<&str>, former_uid: Option<&str>, named: &[Arc<Summary>]) -> Subject {
     if let Some(inherited) = named.iter().find(|one| one.heirs.contains(&own.uid)) {
         return inherited.subject.clone();
     }
     let has_own_history = named.iter().any(|one| one.subject == own && (one.backups > 0 || one.restore.is_some()));
-    if has_own_history || !volume.is_some_and(is_named_after_uid) {
+    if has_own_history || volume.is_none() {
         return own;
     }
-    let with_volume = named.iter().filter(|one| one.backups > 0 && one.volume.as_deref() == volume);
+    // Only the last claim of a record counts, so a manifest that was exported with the annotation inherits nothing.
+    let is_same_claim = |one: &Summary| {
+        let last_uid = one.heirs.last().unwrap_or(&one.subject.uid);
+        volume.is_some_and(is_named_after_uid) || former_uid == Some(last_uid.as_str())
+    };
+    let with_volume =
+        named.iter().filter(|one| one.backups > 0 && one.volume.as_deref() == volume && is_same_claim(one));
     let newest = with_volume.max_by_key(|one| one.last_backup.as_ref().map(|backup| backup.time));
     newest.map_or(own, |one| one.subject.clone())
 }
 
 /// Whether a volume's name is `pvc-` and a uid, which a suffix may follow.
-fn is_named_after_uid(volume: &str) -> bool {
+pub fn is_named_after_uid(volume: &str) -> bool {
     let Some(uid) = volume.strip_prefix("pvc-").and_then(|rest| rest.get(..36)) else { return false };
     uid.split('-').map(str::len).eq([8, 4, 4, 4, 12])
         && uid.chars().all(|letter| letter == '-' || letter.is_ascii_hexdigit())

@@ -147,7 +147,7 @@ fn only_a_claim_with_the_former_volume_or_an_heir_has_the_backups_of_a_deleted_o
     let mut deleted = Record { volume: Some(old.into()), backups: vec![Backup::default()], ..record("1") };
     let owner = |records: &[&Record], volume: &str| {
         let named: Vec<Arc<Summary>> = records.iter().map(|record| Arc::new((*record).clone().into())).collect();
-        subject_of(record("2").subject, Some(volume), &named).uid
+        subject_of(record("2").subject, Some(volume), None, &named).uid
     };
     let with_backups = Record { backups: vec![Backup::default()], ..record("2") };
     assert_eq!(owner(&[&deleted, &record("2")], old), "1");
@@ -163,6 +163,19 @@ fn only_a_claim_with_the_former_volume_or_an_heir_has_the_backups_of_a_deleted_o
     deleted.has_tentative_heir = true;
     deleted.withdraw_tentative_heir();
     assert_eq!(owner(&[&deleted], "new"), "2");
+}
+
+#[test]
+fn claim_with_a_static_volume_inherits_only_from_the_last_claim_that_it_names() {
+    let mut deleted = Record { volume: Some("nfs".into()), backups: vec![Backup::default()], ..record("1") };
+    let owner = |deleted: &Record, volume: &str, former_uid: &str| {
+        subject_of(record("3").subject, Some(volume), Some(former_uid), &[Arc::new(deleted.clone().into())]).uid
+    };
+    assert_eq!(owner(&deleted, "nfs", "1"), "1");
+    assert_eq!(owner(&deleted, "other", "1"), "3");
+    deleted.pass_to("2");
+    assert_eq!(owner(&deleted, "nfs", "2"), "1");
+    assert_eq!(owner(&deleted, "nfs", "1"), "3");
 }
 
 #[test]

@@ -6,9 +6,17 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use placement::claims::{MOVE_TO, REPLICAS, RESTORE};
 use serde_json::{Value, json};
 
+use crate::inheritance::FORMER_UID;
+
 /// The beginnings of annotations that describe a claim's present volume, or ask for something to be done with it.
-const OF_THE_VOLUME: [&str; 5] =
-    ["pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/storage-provisioner", MOVE_TO, RESTORE];
+const OF_THE_VOLUME: [&str; 6] = [
+    "pv.kubernetes.io/",
+    "volume.kubernetes.io/",
+    "volume.beta.kubernetes.io/storage-provisioner",
+    MOVE_TO,
+    RESTORE,
+    FORMER_UID,
+];
 /// The annotations that choose a kind of volume. A copy gets only these.
 const OF_A_COPY: [&str; 2] = [REPLICAS, "volume.beta.kubernetes.io/storage-class"];
 
@@ -20,12 +28,18 @@ pub fn of(claim: &PersistentVolumeClaim) -> Value {
     let all = claim.metadata.annotations.iter().flatten();
     let annotations: BTreeMap<&String, &String> =
         all.filter(|(key, _)| !OF_THE_VOLUME.iter().any(|start| key.starts_with(start))).collect();
-    json!({
+    let mut template = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
         "metadata": {"name": claim.metadata.name, "labels": claim.metadata.labels, "annotations": annotations},
         "spec": spec,
-    })
+    });
+    // Without its field owners, a server-side apply that changes the claim has conflicts.
+    if let Some(entries) = &claim.metadata.managed_fields {
+        let entries: Vec<_> = entries.iter().filter(|entry| entry.subresource.is_none()).collect();
+        template["metadata"]["managedFields"] = json!(entries);
+    }
+    template
 }
 
 /// Whether a template has its claim's annotations. Release 0.4.0 kept neither them nor the name.
@@ -52,6 +66,14 @@ pub fn copy(template: &Value, name: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn claim_keeps_its_field_owners_except_those_of_its_status() {
+        let helm = json!({"manager": "helm", "operation": "Apply", "fieldsV1": {"f:spec": {}}});
+        let claim = json!({"metadata": {"managedFields": [helm, {"manager": "barque", "subresource": "status"}]}});
+        let template = of(&views::from_value(claim).unwrap());
+        assert_eq!(template["metadata"]["managedFields"], json!([helm]));
+    }
 
     #[test]
     fn claim_keeps_its_release_and_its_settings_and_a_copy_only_its_kind_of_volume() {

@@ -1,6 +1,7 @@
 //! The backups of claims that are deleted and come back.
 
 use harness::s3;
+use serde_json::json;
 use testkit::{require, until};
 
 use super::{CLAIM, NEEDS, Shop};
@@ -53,4 +54,35 @@ fn claim_keeps_its_backups_after_undelete_and_after_a_restore_but_a_new_one_gets
     shop.back_up();
     prune();
     shop.refused(&plan_of_first, "no backup as old as --at");
+}
+
+#[test]
+fn undeleted_claim_keeps_its_backups_unless_its_static_volume_was_replaced() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::protected(1, 1);
+    let host = tempfile::tempdir().unwrap();
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "files"}, "spec": {
+        "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteMany"], "hostPath": {"path": host.path()}}});
+    shop.apply(&volume);
+    shop.apply(&json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "files"}, "spec": {
+        "storageClassName": "", "accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}}));
+    let back_up_and_list = || {
+        shop.mount("files");
+        shop.ok("backup now pvc/files -n shop");
+        shop.ok("backup list pvc/files -n shop")
+    };
+    back_up_and_list();
+
+    for kinds in ["pod,pvc", "pod,pvc,pv"] {
+        shop.kubectl(&format!("delete {kinds} files"));
+        shop.ok("undelete pvc/files -n shop");
+        let listed = back_up_and_list();
+        assert!(!listed.contains("claim deleted"), "{kinds}: {listed}");
+    }
+
+    shop.kubectl("delete pod,pvc,pv files");
+    shop.apply(&volume);
+    shop.ok("undelete pvc/files -n shop");
+    let listed = back_up_and_list();
+    assert_eq!(listed.matches("claim deleted").count(), 3, "{listed}");
 }

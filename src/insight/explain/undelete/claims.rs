@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backup_model::inheritance;
 use objects::{Key, Status};
 use serde_json::Value;
 use state::Stored;
@@ -255,6 +256,12 @@ impl<'a> Claims<'a> {
         let Some(mut manifest) = content(self.view, deletion, deletion.before.as_ref()) else { return };
         if !has_volume {
             remove(&mut manifest, "/spec", &["volumeName"]);
+        }
+        if let Some(volume) = manifest["spec"]["volumeName"].as_str()
+            && !inheritance::is_named_after_uid(volume)
+            && !self.volumes.was_replaced_since(volume, deletion)
+        {
+            manifest["metadata"]["annotations"][inheritance::FORMER_UID] = Value::from(&*deletion.uid);
         }
         out.add_owners(self.view, deletion);
         out.steps.push(step(self.view, deletion, manifest));

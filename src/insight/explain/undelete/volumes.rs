@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume};
 use objects::Key;
+use objects::managed_fields::UNDELETE_MANAGER;
 use placement::claims;
 use serde_json::json;
-use state::journal::Entry;
+use state::journal::{Entry, Verb};
 use state::{Stored, Term};
 
 use super::manifest::step;
@@ -85,6 +86,13 @@ impl<'a> Volumes<'a> {
             Lookup::Found(stored) => self.free(stored, claim),
             Lookup::Missing => self.recreate(self.deletions.get(name).ok_or(GONE)?, claim).map(Some),
         }
+    }
+
+    /// Whether a volume was created again after the deletion of its claim, other than by undelete. It may be empty.
+    pub fn was_replaced_since(&self, name: &str, deletion: &Entry) -> bool {
+        let entries = self.view.state.journal().of(&Key::new(VOLUMES, "", name));
+        let mut later = entries.filter(|entry| entry.revision > deletion.revision);
+        later.any(|entry| entry.verb == Verb::Created && &*entry.manager != UNDELETE_MANAGER)
     }
 
     fn free(&self, stored: &Stored, claim: &Key) -> Result<Option<Step>, Obstacle> {
