@@ -1,5 +1,5 @@
 //! The floating address of the API: real kubectl writes through it while masters without agents die, hang and are cut off. Before
-//! and after that, the address goes through its life: refusals, a new master, new keys, a restore and its removal.
+//! and after that, the address goes through its life: refusals, a new master, new keys, a restore, a withdrawal and its removal.
 
 mod lifecycle;
 mod site;
@@ -118,6 +118,7 @@ async fn exercise(site: &mut Site, rounds: usize, only: &str, timed: bool) -> Re
     if only.is_empty() {
         lifecycle::outlive_masters_and_keys(site).await?;
     }
+    lifecycle::withdraw_and_resume(site).await?;
     lifecycle::remove(site).await?;
     Ok(held)
 }

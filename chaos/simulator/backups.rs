@@ -24,13 +24,19 @@ const HEALTHY_STEPS: usize = 40;
 /// Runs seeds, and returns whether all invariants held.
 pub fn search(from: u64, seeds: u64) -> bool {
     for seed in from..from.saturating_add(seeds) {
-        if let Err(violation) = World::new(seed).run().and_then(|()| Node::new(seed).run()) {
+        if let Err(violation) = run(seed) {
             println!("seed {seed}: {violation}");
             return false;
         }
     }
     println!("{seeds} seeds from {from}: no violation");
     true
+}
+
+fn run(seed: u64) -> Result<(), String> {
+    World::new(seed).run()?;
+    Node::new(seed).run()?;
+    crate::succession::run(seed)
 }
 
 struct World {
@@ -209,7 +215,7 @@ enum Hooks {
     Quick,
     /// They hang without output, which the node reports.
     Silent,
-    /// They print forever, and so look like work.
+    /// They print forever on a node that is short of memory, and so keep their place.
     Endless,
 }
 

@@ -30,6 +30,7 @@ mod seed;
 mod shared;
 mod shrink;
 mod steps;
+mod succession;
 mod trace;
 mod workloads;
 mod world;

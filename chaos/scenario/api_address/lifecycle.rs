@@ -1,12 +1,13 @@
 //! The API address from `barque api-address set` to `remove`.
 
+use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use chaos::Fleet;
 use harness::fixture::run;
 use harness::{Error, World, kubectl_binary, wait};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::site::{ADDRESS, MASTERS, PATIENCE, Site, here};
 
@@ -75,9 +76,35 @@ pub async fn outlive_masters_and_keys(site: &mut Site) -> Result<(), Error> {
     Ok(())
 }
 
+/// A cluster that finds a successor in its backup store releases the address, until `barque site resume`.
+pub async fn withdraw_and_resume(site: &Site) -> Result<(), Error> {
+    let store = site.fleet.aside("store");
+    let recovery = site.fleet.aside("recovery.json");
+    fs::create_dir(&store).map_err(Error::system("create the backup store"))?;
+    site.barque(&format!("backup enable {} --recovery-file {}", store.display(), recovery.display()))?;
+
+    // The owner file is all that an old site sees of a restored one.
+    let own = fs::read_to_string(store.join("owners/1")).map_err(Error::system("read the owner file"))?;
+    let own: Value = serde_json::from_str(&own).map_err(|error| Error::Answer(error.to_string()))?;
+    let successor = json!({"number": 2, "cluster": "successor", "key": own["key"], "replaces": true});
+    fs::write(store.join("owners/2"), successor.to_string()).map_err(Error::system("write an owner file"))?;
+    let refusal = site.barque("backup now state").err().map(|error| error.to_string());
+    expect(&refusal.unwrap_or_default(), "cluster successor")?;
+    released(site).await?;
+
+    site.barque("site resume")?;
+    site.settled_holder().await?;
+    in_all_certificates(site).await?;
+    site.kubectl(None, "get namespace default").map(drop)
+}
+
 /// After the removal nobody answers, and no machine has a rule for the address.
 pub async fn remove(site: &Site) -> Result<(), Error> {
     site.barque("api-address remove")?;
+    released(site).await
+}
+
+async fn released(site: &Site) -> Result<(), Error> {
     wait("the end of all answers and rules", PATIENCE, async || {
         let tables = (0..MASTERS).map(|host| site.on(host, "nft list tables")).collect::<Result<String, _>>()?;
         Ok((!tables.contains("barque-api") && site.answering().await?.is_empty()).then_some(()))

@@ -62,11 +62,17 @@ fn old_site_withdraws_when_it_learns_of_its_successor_until_one_command_resumes_
     await_address(&shop.cluster.kubeconfig(), "Withdrawn");
     assert_eq!(shop.finding("site-withdrawn").as_deref(), Some("critical"));
     until("what still runs", || shop.cluster.status().unwrap().to_string().contains("Pods still run in shop"));
+    shop.kubectl("create cronjob report --image=any --schedule=@yearly");
+    let overdue = json!({"status": {"lastScheduleTime": "2020-01-01T00:00:00Z"}});
+    shop.kubectl(&format!("patch cronjob report --subresource=status --type=merge -p {overdue}"));
+    shop.cluster.settle().unwrap();
+    assert_eq!(shop.kubectl("get jobs -o name"), "");
 
     shop.server.proxy.set(Behavior::Refuse(&[], 503));
     assert!(shop.ok("site resume").contains("--take-over"));
     await_address(&shop.cluster.kubeconfig(), "NoEligibleNode");
     assert_eq!(shop.finding("site-withdrawn"), None);
+    until("the CronJob's Job", || shop.kubectl("get jobs -o name").contains("report"));
 
     // When the store is taken back, it is the other site's turn.
     shop.server.proxy.set(Behavior::Pass);

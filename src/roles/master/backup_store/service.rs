@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup_model::api::{ForeignBackups, Report, parse_run_name};
-use backup_model::{JobError, Outcome, Owner, Ownership, Record, Recovery, Settings, Subject, Task, Withdrawal};
+use backup_model::{JobError, Outcome, Owner, Ownership, Record, Recovery, Settings, Subject, Task};
 use bucket::Bucket;
 use identity::Seal;
 use objects::{Key, Object, Status};
@@ -197,26 +197,18 @@ impl Service {
             owner = owners::succeed(&*bucket, owner.number, &self.cluster, id, replaces).await.map_err(store_error)?;
         }
         let is_own = owner.ownership(&self.cluster, id, *ownership) == Ownership::Own;
-        let withdraws = !is_own && self.must_withdraw(opened, &*bucket, &owner).await?;
-        if withdraws {
+        let has_successor = !is_own && self.has_successor(opened, &*bucket, &owner).await?;
+        let mut noted = opened.settings.clone();
+        noted.note_owner(&self.cluster, &owner, has_successor);
+        if noted.withdrawal != opened.settings.withdrawal {
             warn!(
                 successor = owner.cluster,
                 "this cluster was restored elsewhere, and withdraws its floating addresses"
             );
         }
         let note = |now: &mut Opened| {
-            match is_own {
-                _ if now.settings != opened.settings => {}
-                true => {
-                    now.settings.ownership = owner.number;
-                    now.settings.replaces_owner = false;
-                }
-                false => {
-                    now.settings.superseded_by = Some(owner.cluster.clone());
-                    if withdraws {
-                        now.settings.withdrawal = Some(Withdrawal::Successor(owner.cluster.clone()));
-                    }
-                }
+            if now.settings == opened.settings {
+                now.settings.clone_from(&noted);
             }
             Ok(Vec::new())
         };
@@ -226,9 +218,9 @@ impl Service {
         if is_own { Ok(()) } else { Err(refused(format!("cluster {} has taken the store over", owner.cluster))) }
     }
 
-    /// Whether an owner of the store is this cluster's successor, and that is news: after `barque site resume` it is not.
-    async fn must_withdraw(&self, opened: &Opened, bucket: &dyn Bucket, owner: &Owner) -> Result<bool, Status> {
-        if opened.settings.superseded_by.is_some() || opened.state.level() < state::level::SITE_SUCCESSION {
+    /// Whether an owner of the store is this cluster's successor, and all masters know how to withdraw.
+    async fn has_successor(&self, opened: &Opened, bucket: &dyn Bucket, owner: &Owner) -> Result<bool, Status> {
+        if opened.state.level() < state::level::SITE_SUCCESSION {
             return Ok(false);
         }
         let known = match owners::numbered(bucket, opened.settings.ownership).await {
