@@ -1,6 +1,7 @@
 //! Backups to a store, and restores from it. Pods are simulated, so volumes are directories that tests write to.
 
 mod access;
+mod changed_cluster;
 mod chart;
 mod checks;
 mod clocks;

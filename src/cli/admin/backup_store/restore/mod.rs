@@ -97,16 +97,11 @@ fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
 
 async fn perform(connection: &Connection, plan: Plan, ways_back: &[(ClaimName, String)]) -> Result<(), Error> {
     let print = |one: &undelete::Restored| print!("{}", one.render().replacen("restored ", "created  ", 1));
-    let created = undelete::perform(&connection.client, &plan.objects, print).await;
-    let failed: Vec<_> = created.iter().filter(|one| one.error.is_some()).collect();
-    let incomplete = || {
-        refused(format!(
-            "failed to create {}: remove the cause, and repeat the command",
-            counted(failed.len(), "object")
-        ))
-    };
-    if failed.iter().any(|one| ["Namespace", "PersistentVolumeClaim"].contains(&one.object.kind.as_str())) {
-        return Err(incomplete());
+    let mut restorer = undelete::Restorer::new(&connection.client, &plan.objects);
+    restorer.create_all(print).await;
+    let mut failed = restorer.results.iter().filter(|one| one.error.is_some());
+    if failed.any(|one| ["Namespace", "PersistentVolumeClaim"].contains(&one.object.kind.as_str())) {
+        return require_created(&restorer.results);
     }
     // One claim that is refused does not hold up the others.
     let (mut begun, mut refusals) = (Vec::new(), Vec::new());
@@ -119,12 +114,22 @@ async fn perform(connection: &Connection, plan: Plan, ways_back: &[(ClaimName, S
         }
     }
     refusals.extend(follow::restores(connection, begun).await.unwrap_or_else(|error| vec![error]));
+    // A webhook's pod may have waited for its claim.
+    restorer.await_webhooks(print).await;
     refusals.extend(plan.failures.iter().map(refused));
     if let Some(last) = refusals.pop() {
         refusals.iter().for_each(|error| eprintln!("barque: {error}"));
         return Err(last);
     }
-    if failed.is_empty() { Ok(()) } else { Err(incomplete()) }
+    require_created(&restorer.results)
+}
+
+fn require_created(results: &[undelete::Restored]) -> Result<(), Error> {
+    let failed = results.iter().filter(|one| one.error.is_some()).count();
+    if failed == 0 {
+        return Ok(());
+    }
+    Err(refused(format!("failed to create {}: remove the cause, and repeat the command", counted(failed, "object"))))
 }
 
 async fn resume_cron_jobs(connection: &Connection, args: &RestoreArgs) -> Result<(), Error> {

@@ -17,6 +17,7 @@ use super::{alternatives, download};
 use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::{Connection, refused};
+use crate::insight::undelete;
 use crate::progress::Progress;
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -42,6 +43,7 @@ pub async fn plan(connection: &Connection, name: &str, args: &RestoreArgs) -> Re
     } else {
         from_backup(&objects, None)
     };
+    Box::pin(undelete::adapt(&connection.client, &mut restoration)).await?;
     let existing = Existing::read(&connection.client, namespace, &restoration.steps).await?;
     restoration.adapt_to_existing(&|step| existing.has(step));
     let backed_up = restoration.steps.iter().filter(|step| step.object.resource == CLAIMS);
