@@ -7,6 +7,7 @@ pub use ::admission::quota::PlannedUsage;
 use backup_model::inheritance;
 use backup_model::restore::{Former, Restore};
 use backup_model::space::FileSystem;
+use backup_model::template::FORMER_UID;
 use backup_model::{
     Backup, EXECUTOR_LABEL, Overview, RECORDS, Record, SOURCE_LABEL, Settings, Subject, Summary, Withdrawal,
 };
@@ -62,7 +63,7 @@ pub fn subject_of(state: &State, claim: &Stored) -> Subject {
     }
     let typed = claim.typed::<PersistentVolumeClaim>().ok();
     let volume = typed.as_deref().and_then(claims::bound_or_lost_volume);
-    let former_uid = typed.as_deref().and_then(|it| it.metadata.annotations.as_ref()?.get(inheritance::FORMER_UID));
+    let former_uid = typed.as_deref().and_then(|it| it.metadata.annotations.as_ref()?.get(FORMER_UID));
     inheritance::subject_of(own, volume, former_uid.map(String::as_str), &named)
 }
 

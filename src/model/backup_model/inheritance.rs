@@ -10,8 +10,6 @@ use placement::claims;
 
 use crate::{Record, Subject, Summary, template};
 
-/// The annotation with a claim's former uid. `barque undelete` sets it when it gives the claim its static volume back.
-pub const FORMER_UID: &str = "backup.barque/former-uid";
 /// The most heirs that a record lists. Earlier ones are needed only with old backups of the state.
 const HEIRS_MAX: usize = 32;
 
@@ -20,7 +18,7 @@ const HEIRS_MAX: usize = 32;
 /// `own` has the claim's present uid, `volume` is the volume that it is bound to, and `named` are the records of all
 /// claims that have had its name. A claim without backups that has the volume of a deleted one is that claim again,
 /// if that volume was provisioned for a claim. A static volume may have been wiped and created again under its name,
-/// so its claim also needs `former_uid`, the value of [`FORMER_UID`].
+/// so its claim also needs `former_uid`, the value of [`template::FORMER_UID`].
 pub fn subject_of(own: Subject, volume: Option<&str>, former_uid: Option<&str>, named: &[Arc<Summary>]) -> Subject {
     if let Some(inherited) = named.iter().find(|one| one.heirs.contains(&own.uid)) {
         return inherited.subject.clone();

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup_model::inheritance;
+use backup_model::template::FORMER_UID;
 use objects::{Key, Status};
 use serde_json::Value;
 use state::Stored;
@@ -261,7 +262,7 @@ impl<'a> Claims<'a> {
             && !inheritance::is_named_after_uid(volume)
             && !self.volumes.was_replaced_since(volume, deletion)
         {
-            manifest["metadata"]["annotations"][inheritance::FORMER_UID] = Value::from(&*deletion.uid);
+            manifest["metadata"]["annotations"][FORMER_UID] = Value::from(&*deletion.uid);
         }
         out.add_owners(self.view, deletion);
         out.steps.push(step(self.view, deletion, manifest));
