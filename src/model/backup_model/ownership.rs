@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Settings;
-
 /// The content of an owner file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
@@ -67,22 +65,6 @@ impl Owner {
             true if self.number == known => Ownership::Inherited,
             _ => Ownership::Lost,
         }
-    }
-}
-
-impl Settings {
-    /// Records the owner that `cluster` has found in its store, and whether a [successor](Owner::is_successor_of) is
-    /// among the owners. Only the news of a lost store starts a withdrawal, so `barque site resume` lasts.
-    pub fn note_owner(&mut self, cluster: &str, owner: &Owner, has_successor: bool) {
-        if owner.ownership(cluster, &self.id, self.ownership) == Ownership::Own {
-            self.ownership = owner.number;
-            self.replaces_owner = false;
-            return;
-        }
-        if has_successor && self.superseded_by.is_none() {
-            self.withdrawal = Some(Withdrawal::Successor(owner.cluster.clone()));
-        }
-        self.superseded_by = Some(owner.cluster.clone());
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use url::Url;
 
 use crate::credentials::Credentials;
-use crate::{Retention, Secret, Subject, Withdrawal};
+use crate::{Owner, Ownership, Retention, Secret, Subject, Withdrawal};
 
 /// The resource of [`Settings`].
 pub const SETTINGS: &str = "backupstores.barque";
@@ -279,5 +279,19 @@ impl Settings {
     /// Whether this cluster writes to the store.
     pub fn is_active(&self) -> bool {
         self.enabled && self.superseded_by.is_none()
+    }
+
+    /// Records the owner that `cluster` has found in its store, and whether a [successor](Owner::is_successor_of) is
+    /// among the owners. Only the news of a lost store starts a withdrawal, so `barque site resume` lasts.
+    pub fn note_owner(&mut self, cluster: &str, owner: &Owner, has_successor: bool) {
+        if owner.ownership(cluster, &self.id, self.ownership) == Ownership::Own {
+            self.ownership = owner.number;
+            self.replaces_owner = false;
+            return;
+        }
+        if has_successor && self.superseded_by.is_none() {
+            self.withdrawal = Some(Withdrawal::Successor(owner.cluster.clone()));
+        }
+        self.superseded_by = Some(owner.cluster.clone());
     }
 }
