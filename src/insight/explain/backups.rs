@@ -79,9 +79,9 @@ pub(crate) fn restore_in_progress(view: &Inspector<'_>, stored: &Stored) -> Opti
     };
     if let Some(failure) = summary.failures.values().next() {
         let finding = Cause::VolumeUnavailable.problem(format!("The restore of {name} failed: {}.", failure.message));
-        return Some(
-            finding.fix("It is retried. `barque restore` takes --at for another backup, or --cancel.").run(command),
-        );
+        let cancel = if restore.former.is_some() { ", or --cancel" } else { "" };
+        let remedy = format!("It is retried. `barque restore` takes --at for another backup{cancel}.");
+        return Some(finding.fix(remedy).run(command));
     }
     let awaits_scheduler = restore.is_unbound && restore.waits_for.is_some() && !restore.awaits_pod;
     let finding = Cause::Starting.notice(match &restore.former {

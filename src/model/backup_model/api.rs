@@ -145,9 +145,9 @@ pub struct RestoreRequest {
     /// Whether files that are damaged in the store are left out.
     #[serde(default, rename = "skipsDamaged")]
     pub skips_damaged: bool,
-    /// Whether the claim's present volume may be deleted to make space for the new one. The caller verifies the backup.
-    #[serde(default, rename = "deletesFormer")]
-    pub deletes_former: bool,
+    /// The claim's volume, if that may be deleted to make space for the new one. The caller verifies the backup.
+    #[serde(default, rename = "volumeToDelete")]
+    pub volume_to_delete: Option<String>,
 }
 
 /// A restore in [`Request::CheckRestores`].

@@ -35,7 +35,7 @@ pub struct Restore {
     /// Whether files that are damaged in the store are left out. Otherwise they fail the restore.
     #[serde(default)]
     pub skips_damaged: bool,
-    /// The volume that the claim had before.
+    /// The volume that the claim had before, until that is deleted to make space.
     pub former: Option<Former>,
     /// Whether the former volume has yet to be deleted, to make space for the new one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

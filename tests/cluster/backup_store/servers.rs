@@ -8,7 +8,7 @@ use harness::Cluster;
 use harness::fixture::run;
 use harness::s3::{self, Behavior, S3Server};
 use serde_json::json;
-use testkit::require;
+use testkit::{require, until};
 
 use super::site::{administer, restore};
 use super::{BARQUE, CLAIM, NEEDS, Shop};
@@ -152,6 +152,32 @@ fn site_restore_finds_an_unlisted_newest_state_and_names_a_lost_one() {
     let refusal = restore(&place, &recovery, &["--dry-run"]).unwrap_err();
     assert!(refusal.contains("is missing") && refusal.contains("pass --at"), "{refusal}");
     restore(&place, &recovery, &["--dry-run", "--at", &at]).unwrap();
+}
+
+#[test]
+fn lost_newest_state_does_not_enter_the_catalog() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let shop = Shop::protected(1, 1);
+    let earlier = shop.server.paths(&["state/", "/snapshots/"]).unwrap();
+    shop.ok("backup now state");
+    shop.ok("backup disable");
+    let mut lost = shop.server.paths(&["state/", "/snapshots/"]).unwrap();
+    lost.retain(|path| !earlier.contains(path));
+    assert!(!lost.is_empty());
+    for path in &lost {
+        shop.server.request("DELETE", path, &[]).unwrap();
+    }
+
+    let recovery = fs::read_to_string(shop.server.file("recovery.json")).unwrap();
+    let file = shop.server.file("request.json");
+    fs::write(&file, format!(r#"{{"foreignCatalog": [{recovery}, "shop"]}}"#)).unwrap();
+    let catalog = until("the catalog", || {
+        let answer = shop.kubectl(&format!("create --raw /barque/v1/backup-store -f {}", file.display()));
+        answer.contains(CLAIM).then_some(answer)
+    });
+    for path in &lost {
+        assert!(!catalog.contains(path.rsplit('/').next().unwrap()), "{catalog}");
+    }
 }
 
 #[test]

@@ -26,6 +26,8 @@ pub(super) struct Survey {
     pub backups: Vec<Backup>,
     /// The newest of them that is not damaged. Its catalog says which backups of claims still exist.
     pub newest: Option<LoadedState>,
+    /// The last backup of the state, if the store has lost its snapshot. It must not enter a catalog.
+    pub lost: Option<Backup>,
 }
 
 /// A backup of the state, in memory.
@@ -50,15 +52,22 @@ pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey
     }
     let generations = state_generations(&*bucket, owner.is_some()).await.map_err(failed)?;
     let mut backups = list_backups(recovery, &generations).await?;
-    if owner.is_some() {
-        backups.extend(newest::unlisted(&*bucket, &backups).await.map_err(failed)?);
+    let mut lost = None;
+    if owner.is_some()
+        && let Some(last) = newest::unlisted(&*bucket, &backups).await.map_err(failed)?
+    {
+        if has_snapshot(&*bucket, &last).await.map_err(failed)? {
+            backups.push(last);
+        } else {
+            lost = Some(last);
+        }
     }
     let newest = newest_state(scratch, recovery, &backups).await?;
     if let Some(newest) = &newest {
         backups.extend(unlisted_backups(&*bucket, &newest.remains.state, &backups).await.map_err(failed)?);
         backups.sort_by_key(|backup| (backup.generation, backup.time));
     }
-    Ok(Survey { ownership: owner.map_or(0, |owner| owner.number), backups, newest })
+    Ok(Survey { ownership: owner.map_or(0, |owner| owner.number), backups, newest, lost })
 }
 
 /// The generations of the state's repositories. Only a store with an owner is searched for unlisted ones: a directory
@@ -103,12 +112,15 @@ async fn unlisted_backups(
     let record = catalog.get(&Subject::STATE.key()).and_then(|stored| stored.decode::<Record>().ok());
     let mut unlisted = Vec::new();
     for backup in record.unwrap_or_default().backups {
-        let path = format!("state/{}/snapshots/{}", backup.generation, backup.snapshot);
-        if listed.iter().all(|one| one.snapshot != backup.snapshot) && bucket.exists(&path).await? {
+        if listed.iter().all(|one| one.snapshot != backup.snapshot) && has_snapshot(bucket, &backup).await? {
             unlisted.push(backup);
         }
     }
     Ok(unlisted)
+}
+
+async fn has_snapshot(bucket: &dyn Bucket, backup: &Backup) -> Result<bool, bucket::Error> {
+    bucket.exists(&format!("state/{}/snapshots/{}", backup.generation, backup.snapshot)).await
 }
 
 /// The state in the last of these backups that is not damaged.

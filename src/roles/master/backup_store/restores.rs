@@ -5,10 +5,10 @@ use std::sync::Arc;
 use backup_model::api::{ClaimName, PlannedRestore, RestoreRequest, VolumeReturn};
 use backup_model::restore::{self, Former, Restore};
 use backup_model::{Backup, Record, Subject};
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use objects::quantity::Quantity;
-use objects::{Key, Status, conditions};
+use objects::{Key, Status, conditions, pod_phase};
 use placement::claims;
 use registry::backups;
 use scheduler::NewVolume;
@@ -44,27 +44,51 @@ fn refusals(opened: &Opened, planned: &[PlannedRestore]) -> Vec<Option<String>> 
         }
     }
     let results = scheduler::try_new_volumes(&opened.state, &volumes);
-    for ((position, volume), result) in positions.into_iter().zip(&volumes).zip(results) {
+    for (position, result) in positions.into_iter().zip(results) {
         refusals[position] = result.err();
-        if refusals[position].is_none() && volume.freed_bytes.is_some() {
-            refusals[position] = check_deletion(&opened.state, &volume.claim).err().map(|status| status.message);
+    }
+    for (refusal, one) in refusals.iter_mut().zip(planned) {
+        if refusal.is_none() {
+            *refusal = check_deletion(opened, &one.request).err().map(|status| status.message);
         }
     }
     refusals
 }
 
-/// Checks that a claim's present volume may be deleted to make space for the new one.
-fn check_deletion(state: &State, claim: &PersistentVolumeClaim) -> Result<(), Status> {
+/// Checks that the volume which a request names, if any, may be deleted to make space for the new one.
+fn check_deletion(opened: &Opened, request: &RestoreRequest) -> Result<(), Status> {
+    let Some(name) = &request.volume_to_delete else { return Ok(()) };
+    let state = &opened.state;
     require_level(state, WITHOUT_SPACE)?;
-    let Some(present) = usable_volume(state, claim) else { return Ok(()) };
-    if present.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete") {
+    let (subject, claim) = find_claim(state, &request.target)?;
+    let previous = opened.record(&subject)?.restore;
+    let has_stopped_pods = previous.as_ref().is_some_and(|previous| previous.deletes_former);
+    let former = backups::new_restore(state, &claim, previous, &subject, Backup::default()).former;
+    let Some(former) = former.filter(|former| former.volume == *name) else {
+        return Err(refused(format!("claim {subject} no longer has the volume {name}: repeat the command")));
+    };
+    let obstacle = if opened.foreign.is_some() || !opened.settings.is_active() {
+        "and this cluster does not back up to that store, so another one could prune the backup: add a node"
+    } else if former.reclaim_policy != "Delete" {
+        "which is to be retained: set its reclaim policy to Delete"
+    } else if former.node.is_none_or(|node| is_lost(state, &node)) {
+        "whose node is not Ready: bring that node back, add one"
+    } else if !has_stopped_pods && !has_scheduled_pod(state, &request.target) {
+        "and no pod on a node uses the claim, so none is known to start afterwards: scale its workload up"
+    } else {
         return Ok(());
-    }
-    let name = present.metadata.name.as_deref().unwrap_or_default();
-    Err(refused(format!(
-        "there is no space for a new volume beside {name}, which is to be retained: set its reclaim policy to Delete, or \
-         raise volumesSize"
-    )))
+    };
+    Err(refused(format!("there is no space for a new volume beside {name}, {obstacle}, or raise volumesSize")))
+}
+
+/// Whether an active pod on a node uses a claim. The scheduler's trial checks no pod without a node.
+fn has_scheduled_pod(state: &State, claim: &ClaimName) -> bool {
+    state
+        .list_in(&"pods".into(), &claim.namespace)
+        .filter(|pod| !pod.meta().deleting && !pod_phase::is_terminal(pod.meta().field("status.phase")))
+        .filter(|pod| !pod.meta().field("spec.nodeName").is_empty())
+        .filter_map(|pod| pod.typed::<Pod>().ok())
+        .any(|pod| claims::of_pod(&pod).any(|used| used.name == claim.name))
 }
 
 /// An estimate of the space that the deletion of a claim's volume frees if that has reserved none: the size of its newest
@@ -107,7 +131,7 @@ fn new_volume(
     claim.metadata.name = Some(name.clone());
     backups::check_quotas_for_size(&opened.state, &claim, request.size, usage).map_err(refused)?;
     if let Some(running) = target.restore.as_ref().filter(|restore| !restore.is_return()) {
-        if running.deletes_former && !request.deletes_former {
+        if running.deletes_former && request.volume_to_delete.is_none() {
             return Err(refused(format!("there is no space for both volumes of claim {name}: restore it by its name")));
         }
         return Ok(None);
@@ -122,7 +146,8 @@ fn new_volume(
         let size = QuantityText(Quantity::from_bytes(size).to_string());
         resources.requests.get_or_insert_default().insert("storage".to_owned(), size);
     }
-    let freed_bytes = if request.deletes_former { freed_bytes(&opened.state, &claim, &target) } else { None };
+    let freed_bytes =
+        if request.volume_to_delete.is_some() { freed_bytes(&opened.state, &claim, &target) } else { None };
     // The many claims of a namespace or a node share the spare bytes, and have no pods to lose.
     let spare = if usable_volume(&opened.state, &claim).is_some() { SPARE_BYTES } else { 0 };
     let bytes = i64::try_from(backup.bytes.saturating_add(spare)).unwrap_or(i64::MAX);
@@ -150,9 +175,7 @@ fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest)
     if wanted.skips_damaged {
         require_level(&opened.state, "--skip-damaged")?;
     }
-    if wanted.deletes_former {
-        require_level(&opened.state, WITHOUT_SPACE)?;
-    }
+    check_deletion(opened, wanted)?;
     if wanted.resumes
         && target.restore.as_ref().is_none_or(|it| it.is_cancelled || it.backup.snapshot != wanted.snapshot)
     {
@@ -180,11 +203,12 @@ fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest)
     let skips_damaged =
         wanted.skips_damaged || (wanted.resumes && previous.as_ref().is_some_and(|it| it.skips_damaged));
     let deletes_former =
-        wanted.deletes_former || (wanted.resumes && previous.as_ref().is_some_and(|it| it.deletes_former));
+        wanted.volume_to_delete.is_some() || (wanted.resumes && previous.as_ref().is_some_and(|it| it.deletes_former));
     let file_system = backups::file_system(&opened.state, &claim);
     restore::check_target(&claim, &source.template, &backup, size, file_system).map_err(refused)?;
     let is_repeated = |previous: &Restore| {
         (&previous.backup, previous.size, previous.skips_damaged) == (&backup, size, skips_damaged)
+            && previous.deletes_former == deletes_former
             && !previous.is_cancelled
             && target.failures.is_empty()
     };
@@ -194,7 +218,7 @@ fn record_beginning(service: &Service, opened: &Opened, wanted: &RestoreRequest)
             forget_last_restore(&mut target);
             let mut restore = backups::new_restore(&opened.state, &claim, previous, &source.subject, backup);
             // A lost node has newer data than the backup. Its volume is retained, even if the node comes back.
-            if let Some(former) = &mut restore.former {
+            if !deletes_former && let Some(former) = &mut restore.former {
                 former.node.take_if(|node| is_lost(&opened.state, node));
             }
             Restore { size, skips_damaged, deletes_former, ..restore }
@@ -231,12 +255,13 @@ pub(super) fn cancel(opened: &Opened, claim: &ClaimName) -> Result<Vec<Record>, 
         *restore = backups::new_restore(&opened.state, &claim, None, &subject, Backup::default());
     }
     let Some(former) = &restore.former else {
-        return Err(refused(format!("claim {subject} has no former volume to return to: delete the claim instead")));
+        return Err(refused(format!(
+            "claim {subject} has no former volume to return to: let the restore finish, or delete the claim"
+        )));
     };
     if volume(&opened.state, &former.volume).is_none() {
         return Err(refused(format!(
-            "the former volume {} of claim {subject} was deleted: let the restore finish, or run `barque undelete pv/{0}` \
-             if its node has not needed the space",
+            "the former volume {} of claim {subject} was deleted: let the restore finish",
             former.volume
         )));
     }

@@ -9,6 +9,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use placement::claims;
 use serde_json::Value;
 
+use super::claims::former_volume;
 use super::plan::{Plan, claims_path, decode, find};
 use super::source::Source;
 use crate::Error;
@@ -43,7 +44,9 @@ pub async fn run(connection: &Connection, plan: &mut Plan, args: &RestoreArgs) -
     let mut answers = check_cluster(connection, &planned, args).await?;
     // A claim may lack only the space that its present volume takes.
     if matches!(args.target, Target::Claim(_)) && answers.iter().any(Option::is_some) {
-        planned.iter_mut().for_each(|one| one.request.deletes_former = true);
+        for one in &mut planned {
+            one.request.volume_to_delete = former_volume(connection, &one.request.target).await?;
+        }
         answers = check_cluster(connection, &planned, args).await?;
     }
     for (one, refusal) in planned.into_iter().zip(answers) {

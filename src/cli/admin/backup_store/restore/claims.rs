@@ -106,6 +106,17 @@ pub async fn record_of(
     Ok(Record::of_claim(&records, claim.metadata.uid.as_deref().unwrap_or_default()).cloned().unwrap_or_default())
 }
 
+/// The volume with the data that a restore of this claim replaces.
+pub async fn former_volume(connection: &Connection, name: &ClaimName) -> Result<Option<String>, Error> {
+    let Some(claim) = find(&connection.client, &claims_path(&name.namespace), &name.name).await? else {
+        return Ok(None);
+    };
+    Ok(match record_of(connection, name, &claim).await?.restore {
+        Some(restore) if !restore.is_return() => restore.former.map(|former| former.volume),
+        _ => claims::bound_volume(&claim).map(str::to_owned),
+    })
+}
+
 fn creation(ClaimName { namespace, name }: &ClaimName, mut manifest: Value, size: Option<i64>) -> Step {
     manifest["metadata"]["name"] = json!(name);
     if let Some(size) = size {

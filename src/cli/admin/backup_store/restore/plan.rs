@@ -48,13 +48,13 @@ impl Plan {
             size,
             resumes: false,
             skips_damaged: false,
-            deletes_former: false,
+            volume_to_delete: None,
         });
     }
 
     /// Whether a volume is deleted to make space for its replacement.
     pub fn deletes_volume(&self) -> bool {
-        self.restores.iter().any(|request| request.deletes_former)
+        self.restores.iter().any(|request| request.volume_to_delete.is_some())
     }
 
     /// Follows a restore that is in progress.

@@ -49,7 +49,13 @@ pub(super) fn advance(
             restore.is_unbound = true;
         }
         Step::DeleteFormer => match volume_in_the_way(state, &claim, restore)? {
-            None => restore.deletes_former = false,
+            None => {
+                restore.deletes_former = false;
+                // Its node may purge the data, so a volume that is created again under that name is no way back.
+                if former.is_none_or(|(volume, _)| volume.meta().deleting) {
+                    restore.former = None;
+                }
+            }
             Some(_) if active.is_empty() => {
                 restore.awaits_pod = true;
                 restore.waits_for = Some("a pod that uses the claim".to_owned());
@@ -133,6 +139,13 @@ fn delete_former(state: &State, stored: &Stored, draft: &mut Draft) -> Result<St
     if !is_ready(state, node) {
         return Ok(format!("node {node} to be ready"));
     }
+    if is_cordoned(state, node) {
+        return Ok(format!("node {node} to be uncordoned"));
+    }
+    // Only the cluster that writes to the store can keep the backup from being pruned.
+    if !registry::backups::settings(state).is_some_and(|settings| settings.is_active()) {
+        return Ok("space for both volumes, because this cluster no longer backs up to the store".to_owned());
+    }
     if !has_delete_policy(&volume) {
         set_policy(draft, stored, "Delete")?;
     } else if !stored.meta().deleting {
@@ -201,6 +214,11 @@ fn set_policy(draft: &mut Draft, volume: &Stored, policy: &str) -> Result<(), Er
 pub(super) fn is_ready(state: &State, node: &str) -> bool {
     let node = state.get(&Key::new("nodes", "", node)).and_then(|node| node.to_value().ok());
     node.is_some_and(|node| conditions::is_true(&node["status"], "Ready"))
+}
+
+fn is_cordoned(state: &State, node: &str) -> bool {
+    let node = state.get(&Key::new("nodes", "", node)).and_then(|node| node.to_value().ok());
+    node.is_some_and(|node| node["spec"]["unschedulable"] == true)
 }
 
 fn node(pod: &Stored) -> &str {

@@ -45,8 +45,10 @@ impl Site {
         Box::pin(async move {
             let Request { recovery, at, .. } = request;
             let scratch = dir.join(SCRATCH);
-            let Survey { ownership, backups, newest } =
+            let Survey { ownership, backups: existing, newest, lost } =
                 catalog::survey(&scratch, recovery).await.map_err(Error::Refused)?;
+            // A lost backup is chosen like any other, so that the restore does not silently take an older one.
+            let backups: Vec<Backup> = existing.iter().cloned().chain(lost).collect();
             let Some(position) = backups.iter().rposition(|backup| backup.is_as_of(*at)) else {
                 return Err(Error::Refused(match backups.first() {
                     Some(oldest) => format!("no backup is as old as --at: the oldest is of {:.0}", oldest.time),
@@ -87,7 +89,7 @@ impl Site {
                 withdrawal: request.rehearsal.then_some(Withdrawal::Rehearsal),
                 ..registry::backups::settings(catalog).unwrap_or_default()
             };
-            let (plan, changes) = adapt::adapt(&remains.state, catalog, &settings, &backups, request)
+            let (plan, changes) = adapt::adapt(&remains.state, catalog, &settings, &existing, request)
                 .map_err(|error| Error::Refused(format!("failed to prepare the state: {error}")))?;
             Ok(Self { head, plan, authority, remains, changes, request: request.clone() })
         })
