@@ -375,7 +375,10 @@ impl LocalVolumes {
         self.opened().remove(name);
         if is_mounted(&point) {
             // It blocks while DRBD has suspended the device.
-            return blocking(move || unmount(&point)).await;
+            return blocking(move || unmount(&point).map(|()| unmount_copies(&point))).await;
+        }
+        if self.is_replica(name) {
+            base::spawn_blocking(move || unmount_copies(&point)).await.map_err(|error| error.to_string())?;
         }
         image::detach_volume(self.place.path(), name).await
     }
@@ -524,6 +527,16 @@ fn mount_points(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_volume = |path: &PathBuf| path.file_name().is_some_and(|name| OTHERS.iter().all(|other| name != *other));
     entries.filter(|path| path.is_dir() && is_volume(path)).collect()
+}
+
+/// Ends the copies of a mount in other namespaces, which the kernel does when its mount point is removed. A container
+/// with a `hostPath` above the volumes has such copies, and would keep their devices open.
+fn unmount_copies(point: &Path) {
+    // The disk may be full at the next mount, so the directory is created again now.
+    if let Err(error) = fs::remove_dir(point).and_then(|()| fs::create_dir(point)) {
+        // A replica has to step down even if its disk accepts no writes.
+        tracing::debug!(path = %point.display(), %error, "failed to replace a mount point");
+    }
 }
 
 /// Unmounts all volumes in the data folder of an agent, which must have ended.

@@ -206,6 +206,16 @@ impl ReplicaFiles {
         attached
     }
 
+    /// Removes the device. An agent that has ended during [`Self::attach`] has left loop devices that would outlive it.
+    pub async fn detach(&self, device: &Device) -> Result<(), String> {
+        for loop_device in device.loops() {
+            if let Err(error) = image::detach(&loop_device).await {
+                tracing::warn!(volume = self.name, error, "failed to free a loop device of a replica");
+            }
+        }
+        device.remove().await
+    }
+
     /// Expands both files and their loop devices.
     pub async fn extend(&self, device: &Device, bytes: u64) -> Result<(), String> {
         let [image, metadata] = self.paths();

@@ -114,9 +114,10 @@ async fn volume_expands_once_its_last_container_releases_it() {
     let volumes = &world.volumes;
     volumes.make(&volume("one", 32, true)).await.unwrap();
     volumes.mount(&volume("one", 32, true)).await.unwrap();
-    // Like an engine that is late, it has mounts of its own and ends after a second.
+    // Like an engine that is late, it uses the volume and ends after a second.
     let mut other = testkit::unshare_mounts(&[]);
     other.env("KEEP_MOUNTS", volumes.place.path());
+    other.current_dir(volumes.mount_point("one"));
     let mut other = other.args(["sh", "-c", "echo; exec sleep 1"]).stdout(Stdio::piped()).spawn().unwrap();
     io::Read::read_exact(&mut other.stdout.take().unwrap(), &mut [0]).unwrap();
     volumes.unmount_unused(|| Ok(BTreeSet::new())).await;

@@ -326,7 +326,7 @@ impl Replica {
             drbd::devices()?.get(&self.device.minor.into()).is_some_and(|listed| listed.differing_kib > 0);
         let is_intact = has_data && !needs_bitmap && sync(self.device.loops()).await.is_ok() && self.has_disk()?;
         if self.status()?.is_some() {
-            self.device.remove().await?;
+            self.files.detach(&self.device).await?;
         }
         if is_intact {
             sync(self.files.paths().into()).await?;

@@ -169,3 +169,21 @@ async fn directory_volume_expands_at_once_and_reports_usage() {
     assert_eq!(volumes.measure("one").await.map(|bytes| bytes >> 20), Some(3));
     assert_eq!(volumes.grow(&LocalVolume { is_growing: true, ..volume("one", 32, true) }).await, Ok(true));
 }
+
+#[tokio::test]
+async fn private_copy_of_the_mount_does_not_keep_an_unused_volume_attached() {
+    require!(has_loop_devices(), "root and loop devices");
+    let world = World::new(true).await;
+    let volumes = &world.volumes;
+    let one = volume("one", 32, true);
+    volumes.make(&one).await.unwrap();
+    volumes.mount(&one).await.unwrap();
+    let mut command = testkit::unshare_mounts(&[]);
+    command.env("KEEP_MOUNTS", volumes.place.path()).args(["sh", "-c", "echo; exec cat"]);
+    let mut container = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    io::Read::read_exact(container.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+
+    volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
+    until_async("the device is freed", async || image::attached(volumes.place.path()).is_empty()).await;
+    container.wait().unwrap();
+}
