@@ -117,7 +117,7 @@ impl NodeFile {
 pub struct ReplicasFile {
     /// Bytes a second that this node receives in all synchronizations together; a sixth of that while pods use the disk. Defaults to `60Mi`.
     pub sync_rate: Option<String>,
-    /// Time between two comparisons of all blocks of a volume whose second copy is on this node, or `never`. Defaults to `720h`.
+    /// Time between two comparisons of all blocks of a volume whose primary is on this node, or `never`. Defaults to `720h`.
     pub compare_every: Option<String>,
 }
 

@@ -294,9 +294,9 @@ impl Device {
         self.setup(&format!("resize {} --assume-peer-has-space", self.minor)).await
     }
 
-    /// Limits its resynchronizations and comparisons, in bytes a second. A connected peer takes the limit over.
+    /// Limits its resynchronizations and comparisons, in bytes a second. A connected peer takes the upper limit over.
     ///
-    /// Only on a secondary: this waits for pending writes.
+    /// Only on a secondary: this may wait for pending writes.
     pub async fn set_rate(&self, rate: u64) -> Result<(), String> {
         self.setup(&format!("disk-options {} {}", self.minor, rate_options(rate))).await
     }

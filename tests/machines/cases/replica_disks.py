@@ -128,6 +128,8 @@ def test_comparison_finds_a_bad_block_on_either_side_and_the_other_copy_serves(l
                 await_named(cluster, writer, f"The copy on {damaged.name} has failed")
                 writer.await_writes(intact)
                 disk_of[damaged.name].work()
+            # Otherwise the agent would try the disk again only after eleven minutes.
+            damaged.run("systemctl restart barque-node")
             assert writer.settle() == [intact, damaged]
         assert MARK in writer.exec("cat /data/mark")
         assert not (lost := writer.lost()), lost

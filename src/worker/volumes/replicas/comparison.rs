@@ -16,6 +16,8 @@ use crate::drbd;
 /// How often, and how many times, the device's counters are read for an answer of the peer.
 const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const ANSWER_POLLS: u32 = 50;
+/// How many writes may still be unanswered at the start of a comparison, so that a volume that is never idle gets one too.
+const UNANSWERED_MAX: u64 = 8;
 
 /// The comparisons of one primary.
 #[derive(Default)]
@@ -73,13 +75,13 @@ impl Comparer {
     }
 }
 
-/// Whether no write waits for the peer, or the peer has just answered one. DRBD takes seconds to notice a dead peer, and
-/// [`drbd::Device::compare`] must not begin in that time.
+/// Whether no write waits for the peer, or few do and the peer has just answered one. DRBD takes seconds to notice a dead
+/// peer, and [`drbd::Device::compare`] must not begin in that time.
 async fn are_writes_answered(minor: u32) -> Result<bool, String> {
     let mut before = 0;
     for _ in 0..ANSWER_POLLS {
         let Some(listed) = drbd::devices()?.remove(&minor) else { break };
-        if listed.unanswered == 0 || listed.unanswered < before {
+        if listed.unanswered == 0 || (listed.unanswered < before && listed.unanswered <= UNANSWERED_MAX) {
             return Ok(listed.status.connection == Connection::Connected);
         }
         before = listed.unanswered;
