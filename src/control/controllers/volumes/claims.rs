@@ -139,8 +139,11 @@ impl Claims {
                     conditions::remove(&mut value["status"], GROWS);
                 }
                 Step::Growing => {
-                    let message =
-                        "The volume has been expanded; its file system is resized no later than the next pod start";
+                    let message = if own.is_some_and(|volume| placement::claims::replicas::is_replicated(volume)) {
+                        "The volume has been expanded; its file system is resized once both copies have grown"
+                    } else {
+                        "The volume has been expanded; its file system is resized no later than the next pod start"
+                    };
                     let condition = json!({"type": GROWS, "status": "True", "message": message});
                     if !conditions::is_true(&value["status"], GROWS) {
                         conditions::set(&mut value["status"], condition, now);

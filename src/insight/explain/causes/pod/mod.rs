@@ -210,6 +210,11 @@ fn failed<'a>(subject: &Subject<'_, 'a>, purpose: Purpose) -> Diagnosis<'a> {
     diagnosis.only_if(!(is_replaced || may_pass && job::is_retrying(view, stored)))
 }
 
+/// Whether an agent's message says that one of the pod's claims was being restored.
+fn awaited_restore(pod: &Pod, message: &str) -> bool {
+    placement::claims::of_pod(pod).any(|claim| message.contains(&placement::claims::awaits_restore(&claim.name)))
+}
+
 /// A bound pod whose containers have not started, for no reason that they report.
 fn not_started(subject: &Subject<'_, '_>) -> Finding {
     let Subject { view, stored, pod, owner } = subject;
@@ -234,6 +239,8 @@ fn not_started(subject: &Subject<'_, '_>) -> Finding {
             .problem(format!("The node fails to create the sandbox for a pod of {owner}."))
             .because(message)
             .fix("Remove that cause; the node retries by itself."),
+        // A restore that is still running has a finding of its own, so this message is outdated.
+        (_, Some((_, message))) if awaited_restore(pod, &message) => starting(subject),
         (_, Some((_, message))) => {
             let clue = config_errors::of_volumes(subject.pod, &message);
             let finding = Cause::MountFailed

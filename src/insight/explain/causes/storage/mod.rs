@@ -113,7 +113,7 @@ pub(super) fn of_claim<'a>(view: &Inspector<'a>, stored: &Stored, purpose: Purpo
     let Ok(claim) = stored.decode::<PersistentVolumeClaim>() else { return Diagnosis::default() };
     Diagnosis::from(fault(view, stored, &claim, false)).or(|| {
         if claims::bound_volume(&claim).is_some() {
-            return Diagnosis::from(resize(view, stored, &claim).or_else(|| degraded(view, stored, &claim)));
+            return Diagnosis::from(degraded(view, stored, &claim)).and(resize(view, stored, &claim));
         }
         let pods = users(view, stored);
         let unused = (pods.is_empty() && purpose == Purpose::Object).then(|| {
@@ -153,11 +153,18 @@ fn resize(view: &Inspector<'_>, stored: &Stored, claim: &PersistentVolumeClaim) 
     let finding =
         Cause::VolumeResize.problem(format!("{name} has not been expanded from {capacity} to {}.", size(request)));
     if summaries::of::<Basic>(stored).status.conditions.with("FileSystemResizePending", "True").is_some() {
+        if degraded(view, stored, claim).is_some() {
+            return Some(
+                finding.adding(Some("a replicated volume grows once both nodes work".to_owned())).only_if(false),
+            );
+        }
         let finding = finding.adding(Some("its file system is resized when a pod next mounts it".to_owned()));
         return Some(finding.fix("Start or restart its pod.").only_if(false));
     }
     Some(match view.event(&stored.key, &["VolumeResizeFailed"]) {
-        Some(event) => finding.adding(Some(event.message)).fix("Free space, or lower the request again."),
+        Some(event) => finding
+            .adding(Some(event.message))
+            .fix(format!("Free space, or lower the request again. It has to stay above {capacity}.")),
         None => finding
             .because("Only a volume's driver can expand it; hostPath, local and nfs volumes have none.")
             .only_if(false),
