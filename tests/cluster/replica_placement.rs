@@ -98,3 +98,44 @@ fn claim_gets_an_event_if_its_pod_could_start_beside_no_second_copy() {
         events.contains("could not start on b") && events.contains("anti-affinity")
     });
 }
+
+#[test]
+fn undeleted_volume_is_served_while_its_second_node_is_cordoned_down_or_deleted() {
+    let agents = Agents::start(&[("a", "100Gi"), ("b", "100Gi")]);
+    agents.database("db", "a", Value::Null);
+    agents.synchronize("db");
+    agents.kubectl("delete deployment db");
+    until("the pods to go", || {
+        agents.kubectl("delete pods --all --force");
+        agents.kubectl("get pods,replicasets -o name").is_empty()
+    });
+    let (volume, _) = agents.replication("db");
+    let delete_and_undelete = || {
+        agents.kubectl("delete pvc db");
+        until("the end of the replication", || agents.kubectl("get pv -o json").contains("retired"));
+        agents.kubectl(&format!("patch pv {volume} -p {}", json!({"metadata": {"finalizers": null}})));
+        until("the volume to go", || agents.kubectl("get pv -o name").is_empty());
+        agents.cluster.administer("undelete pvc/db -n default").unwrap();
+        until("the second node", || agents.copies("db")["nodes"] == json!(["a", "b"]));
+        agents.request("db", "a", json!({"register": {"attachment": 1}}));
+        agents.request("db", "a", json!("fence"));
+        assert_eq!(agents.replication("db").1["record"]["phase"], "single");
+    };
+    agents.kubectl("cordon b");
+    delete_and_undelete();
+    agents.set_ready("b", false);
+    delete_and_undelete();
+    agents.kubectl("delete node b");
+    delete_and_undelete();
+}
+
+#[test]
+fn pending_expansion_does_not_hide_a_lost_copy() {
+    let agents = Agents::start(&[("a", "100Gi"), ("b", "100Gi")]);
+    agents.database("db", "a", Value::Null);
+    agents.synchronize("db");
+    agents.set_ready("b", false);
+    agents.kubectl(&format!("patch pvc db -p {}", json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}})));
+    let why = output(&agents, "why -n default");
+    assert!(why.contains("has only one current copy"), "{why}");
+}

@@ -117,10 +117,12 @@ impl NodeInfo {
 
     /// Whether a new replica of this size fits.
     pub(crate) fn accepts_replica(&self, bytes: i64) -> bool {
-        claims::replicas::has_drbd(&self.node)
-            && self.is_ready()
-            && !self.is_cordoned()
-            && self.volume_room >= Some(bytes)
+        self.could_hold_replica(bytes) && self.is_ready() && !self.is_cordoned()
+    }
+
+    /// As [`Self::accepts_replica`], for a node that may be down or cordoned.
+    pub(crate) fn could_hold_replica(&self, bytes: i64) -> bool {
+        claims::replicas::has_drbd(&self.node) && self.volume_room >= Some(bytes)
     }
 
     pub(crate) fn is_cordoned(&self) -> bool {

@@ -129,11 +129,11 @@ impl<'a> Demand<'a> {
             });
         }
         for need in &needs {
-            if let Need::Unbound { key, claim, class: Some(class), suitable, kept: None, .. } = need
+            if let Need::Unbound { claim, class: Some(class), suitable, kept: None, .. } = need
                 && suitable.is_empty()
                 && class.replicates(replicas::requested(claim))
             {
-                check_replicas(&key.1, claims::requested_bytes(claim), class, snapshot)?;
+                check_replicas(claim, class, snapshot)?;
             }
         }
         // Smaller claims choose their volumes first, as upstream's do.
@@ -344,18 +344,24 @@ fn unbound<'a>(claim: &PersistentVolumeClaim, name: &str, classes: &'a Classes) 
     Ok(Some(class))
 }
 
-/// Refuses a new replicated volume unless two nodes can have a copy.
-fn check_replicas(claim: &str, bytes: i64, class: &Class, snapshot: &Snapshot) -> Result<(), Reason> {
+/// Refuses a new replicated volume unless two nodes can have a copy. A restore does not wait for a second node that is
+/// down or cordoned.
+fn check_replicas(claim: &PersistentVolumeClaim, class: &Class, snapshot: &Snapshot) -> Result<(), Reason> {
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    let bytes = claims::requested_bytes(claim);
+    let is_restored = claims::restore_of(claim).is_some();
     if let Some(count) = class.parameters.get("replicas").filter(|count| !["1", "2"].contains(&count.as_str())) {
         return Err(format!("the parameter replicas of storage class {:?} is {count:?}: set it to 1 or 2", class.name));
     }
     if !snapshot.storage.may_replicate {
-        return Err(format!("persistentvolumeclaim {claim:?} is replicated, which needs `barque upgrade finish`"));
+        return Err(format!("persistentvolumeclaim {name:?} is replicated, which needs `barque upgrade finish`"));
     }
-    match snapshot.nodes.iter().filter(|node| node.accepts_replica(bytes) && class.allows(&node.node)).take(2).count() {
+    let counts =
+        |node: &NodeInfo| if is_restored { node.could_hold_replica(bytes) } else { node.accepts_replica(bytes) };
+    match snapshot.nodes.iter().filter(|node| counts(node) && class.allows(&node.node)).take(2).count() {
         2 => Ok(()),
         found => Err(format!(
-            "persistentvolumeclaim {claim:?} needs two schedulable nodes with DRBD and {} for volumes, but found {found}: \
+            "persistentvolumeclaim {name:?} needs two schedulable nodes with DRBD and {} for volumes, but found {found}: \
              run `barque doctor` on the nodes, or annotate the claim with {}=1",
             Quantity::from_bytes(bytes),
             claims::REPLICAS

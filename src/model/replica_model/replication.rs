@@ -105,6 +105,15 @@ impl Replication {
         if let Some(record) = next.record.with_report(epoch, node, saved).or_else(granted) {
             next.set_record(record, now);
         }
+        // The secondary, which may be down, cannot know more about an image that was never replicated.
+        let has_local_image = message.saved.is_none() && message.report.as_ref().is_some_and(|it| it.has_image);
+        if has_local_image
+            && node == next.record.primary.node
+            && next.record.version.number == 1
+            && let Some(record) = next.record.with_report(epoch, &next.record.secondary.node, None)
+        {
+            next.set_record(record, now);
+        }
         let is_member = next.record.phase != Phase::Retired && next.record.replica(node).is_some();
         if let Some(report) = message.report.as_ref().filter(|_| is_member) {
             let is_secondary = node == next.record.secondary.node;

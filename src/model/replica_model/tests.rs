@@ -67,6 +67,20 @@ fn broken_link_counts_as_one_failure_of_the_secondary_across_pairings() {
 }
 
 #[test]
+fn restored_masters_wait_for_the_secondary_unless_the_image_was_never_replicated() {
+    let is_verified = |stored: &Replication, node: &str, saved: Option<Record>, report: Option<Report>| {
+        let message = Message { epoch: 1, saved, report, ..Message::default() };
+        Replication::after(Some(stored), "a", node, &message, 0).unwrap().record.is_verified(1)
+    };
+    let first = Replication::new("", Record::new(0, "a", "b"));
+    assert!(is_verified(&first, "a", None, Some(intact())));
+    assert!(!is_verified(&first, "a", None, None), "the primary may have lost its disk");
+    assert!(!is_verified(&first, "b", None, Some(intact())));
+    assert!(!is_verified(&first, "a", Some(fenced().record), Some(intact())));
+    assert!(!is_verified(&fenced(), "a", None, Some(intact())));
+}
+
+#[test]
 fn only_a_dead_or_hung_disk_is_lost() {
     let with = |fault| Report { disk_fault: Some(fault), ..intact() }.has_lost_disk();
     let faults = [DiskFault::Stalled, DiskFault::Unreadable, DiskFault::Hung, DiskFault::Failed];

@@ -1,4 +1,4 @@
-"""What people do with replicated volumes while nothing fails."""
+"""What people do with replicated volumes."""
 
 import json
 import re
@@ -9,6 +9,7 @@ from harness.process import until
 from harness.replicas import Claim, Writer, await_no_devices
 from harness.site import on_each
 
+from .replica_failures import fault
 from .snapshots import store
 
 
@@ -36,7 +37,11 @@ def test_local_volume_is_converted_expanded_drained_and_converted_back(lab: Lab)
     on_each(cluster.nodes, lambda node: node.run("systemctl start barque-node"))
     assert writer.settle() == [first, second] and run in writer.acknowledged(first)[-1]
 
-    cluster.kubectl(f"drain {first.name}")
+    # This pod has a private copy of the volume's mount.
+    mounts = {"volumeMounts": [{"name": "host", "mountPath": "/host"}]}
+    volumes = [{"name": "host", "hostPath": {"path": "/var/lib/barque"}}]
+    cluster.start(manifests.pod("monitor", node=first.name, container=mounts, volumes=volumes, hostNetwork=True))
+    cluster.kubectl(f"drain {first.name} --pod-selector app=data")
     writer.await_writes(second)
     cluster.kubectl(f"uncordon {first.name}")
     assert writer.settle() == [second, first]
@@ -84,6 +89,28 @@ def test_volume_is_backed_up_snapshotted_and_undeleted(lab: Lab) -> None:
     writer.scale(1)
     writer.settle()
     assert not (lost := writer.lost()), lost
+
+
+def test_restore_and_its_way_back_serve_on_one_copy_while_the_other_node_is_down(lab: Lab) -> None:
+    cluster = lab.replicas()
+    writer = Writer(cluster)
+    primary, secondary = writer.settle()
+    with store(lab, cluster):
+        writer.barque("backup now pvc/data")
+        writer.exec("touch /data/newer; sync /data")
+        with fault(cluster, "unplugged", secondary):
+            writer.await_message(f"Node {secondary.name} is down")
+            way_back = writer.barque("restore pvc/data --yes").splitlines()[-1]
+            writer.await_writes(primary)
+            writer.exec("test ! -e /data/newer")
+            way_back = cluster.admin.out(way_back).splitlines()[-1]
+            writer.await_writes(primary)
+    assert writer.settle() == [primary, secondary]
+    writer.exec("test -e /data/newer")
+    with fault(cluster, "unplugged", primary):
+        writer.await_writes(secondary)
+        assert f"on node {primary.name}, which is not Ready" in cluster.admin.run(way_back, check=False).stderr
+    writer.settle()
 
 
 def test_block_and_xfs_volumes_of_one_pod_idle_and_move_together_with_encryption(lab: Lab) -> None:

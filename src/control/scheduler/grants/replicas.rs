@@ -39,15 +39,36 @@ pub(super) fn place(snapshot: &mut Snapshot) -> Vec<Grant> {
         decided.push(match choice {
             Ok((index, _)) => {
                 snapshot.hold_volume_room(index, claims::reserved_bytes(&volume));
-                let node = snapshot.nodes[index].name.clone();
-                let replication = Box::new(with_node(&volume, &node));
-                chosen.insert(key.clone(), node);
-                Grant::Replica { volume: volume.metadata.name.clone().unwrap_or_default(), replication }
+                let node = &snapshot.nodes[index].name;
+                chosen.insert(key.clone(), node.clone());
+                grant(&volume, node)
             }
-            Err(message) => refuse(message),
+            Err(message) => match departed_secondary(&volume, snapshot) {
+                Some(node) => grant(&volume, &node),
+                None => refuse(message),
+            },
         });
     }
     decided
+}
+
+/// Whether no pod can use a volume until it has a second node, as after an undelete or a restore. A node that is down or
+/// cordoned then suffices: the primary serves alone, and the leader replaces a secondary that stays away.
+fn is_waiting(volume: &PersistentVolume) -> bool {
+    replicas::is_replicated(volume) && replicas::active(volume).is_none()
+}
+
+/// The secondary that a [waiting](is_waiting) volume had before its deletion, if that node has left the cluster.
+fn departed_secondary(volume: &PersistentVolume, snapshot: &Snapshot) -> Option<String> {
+    let former = replicas::former_secondary(volume)?;
+    let primary = &snapshot.nodes[snapshot.index_of_host(claims::local_node(volume)?)?];
+    let can_serve = is_waiting(volume) && snapshot.storage.may_replicate && replicas::has_drbd(&primary.node);
+    (can_serve && snapshot.index_of_host(&former).is_none()).then_some(former)
+}
+
+fn grant(volume: &PersistentVolume, node: &str) -> Grant {
+    let replication = Box::new(with_node(volume, node));
+    Grant::Replica { volume: volume.metadata.name.clone().unwrap_or_default(), replication }
 }
 
 fn with_node(volume: &PersistentVolume, node: &str) -> Replication {
@@ -91,21 +112,32 @@ fn choose(
     }
     let class = volume.spec.as_ref().and_then(|spec| storage.classes.get(spec.storage_class_name.as_deref()?));
     let present = replicas::other_nodes(volume);
+    let is_urgent = is_waiting(volume);
     let is_candidate = |node: &NodeInfo| {
         node.name != primary.name
             && !present.contains(&node.name)
-            && node.accepts_replica(bytes)
+            && (node.accepts_replica(bytes) || (is_urgent && node.could_hold_replica(bytes)))
             && class.is_none_or(|class| class.allows(&node.node))
     };
     let failover = Failover::new(key, snapshot, topologies);
     let best = snapshot.nodes.iter().enumerate().filter(|(_, node)| is_candidate(node)).max_by_key(|(index, node)| {
-        // Other pods may leave a node, so its labels and taints count most.
+        // Other pods may leave a node, so its labels and taints count more than they do.
         let could_ever_start = pods.iter().all(|pod| fits_when_empty(pod, node));
         let has_companions = companions.contains(&node.name);
         let could_start_now = failover.obstacle(*index).is_none();
         let is_apart = node.label(ZONE) != primary.label(ZONE);
         let space = node.volume_room;
-        (could_ever_start, has_companions, could_start_now, node.is_open, is_apart, space, Reverse(&node.name))
+        let availability = (node.is_ready(), !node.is_cordoned());
+        (
+            availability,
+            could_ever_start,
+            has_companions,
+            could_start_now,
+            node.is_open,
+            is_apart,
+            space,
+            Reverse(&node.name),
+        )
     });
     let (index, node) = best.ok_or_else(|| {
         format!("no other schedulable node has DRBD and {} for volumes: run `barque doctor` on the nodes", room(bytes))

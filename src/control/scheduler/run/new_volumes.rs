@@ -106,9 +106,14 @@ impl Trial<'_> {
         // The pod of an earlier claim may have bound this one too.
         if claims::bound_volume(claim).is_none() {
             let hosts = hosts_with_space(snapshot, &class, is_replicated, bytes);
-            if hosts.len() <= usize::from(is_replicated) {
+            let lacks_second = is_replicated && hosts_for_replica(snapshot, &class, bytes).len() < 2;
+            if hosts.is_empty() || lacks_second {
+                let mut remedy = "add or uncordon a node, or raise volumesSize".to_owned();
+                if is_replicated {
+                    remedy += &format!(". For one copy, annotate the claim with {}=1", claims::REPLICAS);
+                }
                 return Err(format!(
-                    "{} {} available for the new volume of claim {}: add or uncordon a node, or raise volumesSize",
+                    "{} {} available for the new volume of claim {}: {remedy}",
                     if is_replicated { "no two nodes with DRBD have" } else { "no node has" },
                     Quantity::from_bytes(bytes.saturating_add((1 << 20) - 1) >> 20 << 20),
                     key.1
@@ -129,7 +134,11 @@ impl Trial<'_> {
         // A binding has reserved only the first copy, and only if its class reserves space.
         let snapshot = &mut self.mirror.snapshot;
         let own = snapshot.storage.bound(key).and_then(|(_, volume)| claims::local_node(&volume).map(str::to_owned));
-        let mut others = hosts_with_space(snapshot, &class, is_replicated, bytes);
+        let mut others = if is_replicated {
+            hosts_for_replica(snapshot, &class, bytes)
+        } else {
+            hosts_with_space(snapshot, &class, false, bytes)
+        };
         others.retain(|host| Some(host) != own.as_ref());
         others.truncate(usize::from(is_replicated) + usize::from(own.is_none()));
         if !class.reserves() {
@@ -225,4 +234,12 @@ fn hosts_with_space(snapshot: &Snapshot, class: &Class, is_replicated: bool, byt
     let by_space: BTreeSet<_> =
         snapshot.nodes.iter().filter(is_suitable).map(|node| (node.volume_room, node.host())).collect();
     by_space.into_iter().rev().map(|(_, host)| host.to_owned()).collect()
+}
+
+/// The hosts that can have a copy of a replicated volume. Those that are down or cordoned come last.
+fn hosts_for_replica(snapshot: &Snapshot, class: &Class, bytes: i64) -> Vec<String> {
+    let suitable = snapshot.nodes.iter().filter(|node| node.could_hold_replica(bytes) && class.allows(&node.node));
+    let ranked: BTreeSet<_> =
+        suitable.map(|node| (node.accepts_replica(bytes), node.volume_room, node.host())).collect();
+    ranked.into_iter().rev().map(|(.., host)| host.to_owned()).collect()
 }

@@ -59,10 +59,8 @@ fn renew(object: &mut Value, resource: &str) {
         "services" if object["spec"]["clusterIP"] != "None" && !is_pinned(object, "clusterIP") => {
             remove(object, "/spec", &["clusterIP", "clusterIPs"]);
         }
-        "persistentvolumes" => {
-            remove(object, "/spec/claimRef", &["uid", "resourceVersion"]);
-            remove(object, "/metadata/annotations", &[placement::claims::replicas::REPLICATION]);
-        }
+        // A replicated volume keeps its record, which does not count under a new uid but names the former secondary.
+        "persistentvolumes" => remove(object, "/spec/claimRef", &["uid", "resourceVersion"]),
         "persistentvolumeclaims" => {
             let bound = ["pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller"];
             remove(object, "/metadata/annotations", &[bound[0], bound[1], "volume.kubernetes.io/selected-node"]);

@@ -34,8 +34,16 @@ pub fn is_replicated(volume: &PersistentVolume) -> bool {
 
 /// The replication of a volume, even if that is retired.
 pub fn stored(volume: &PersistentVolume) -> Option<Replication> {
-    let found: Replication = serde_json::from_str(volume.metadata.annotations.as_ref()?.get(REPLICATION)?).ok()?;
-    (volume.metadata.uid.as_ref() == Some(&found.uid)).then_some(found)
+    annotated(volume).filter(|found| volume.metadata.uid.as_ref() == Some(&found.uid))
+}
+
+/// The secondary's node in the manifest from which a deleted volume was created again.
+pub fn former_secondary(volume: &PersistentVolume) -> Option<String> {
+    annotated(volume).map(|found| found.record.secondary.node)
+}
+
+fn annotated(volume: &PersistentVolume) -> Option<Replication> {
+    serde_json::from_str(volume.metadata.annotations.as_ref()?.get(REPLICATION)?).ok()
 }
 
 /// The replication of a volume that has two replicas.

@@ -154,7 +154,10 @@ impl Worker {
         let needs_check = self.replica.saved.is_attached || self.replica.write_error.is_some();
         // A failure is reported, and must not keep a deposed primary from stepping down.
         let _ = self.replica.check_disk(if needs_check { DISK_CHECK_INTERVAL } else { Duration::MAX }).await;
-        let Some(record) = self.replica.saved.record.clone() else { return self.rest() };
+        let Some(record) = self.replica.saved.record.clone() else {
+            self.report_local_image();
+            return self.rest();
+        };
         let node = self.replica.context.node.clone();
         let (mut local, is_primary) = (self.replica.observe(&record).await?, record.primary.node == node);
         self.memory.is_disk_detached |= local.device.is_some_and(|device| device.disk == DiskState::Diskless);

@@ -10,11 +10,11 @@ use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::{Connection, refused};
 
-const STOPPED: &str = "The claim's pods are stopped, and start again on a new local volume.";
+const STOPPED: &str = "The claim's pods are stopped, and start again on a new volume.";
 const NOT_KEPT: &str = "There is no space for both volumes, so the former one CANNOT BE KEPT. It is deleted once the whole \
     backup is verified, and what was written since the backup is lost. To keep it, add a node or raise volumesSize.";
-const NOT_SHARED: &str = "All its pods must then run on one node, and its manifest must not set volumeName. To keep its \
-    volume, restore with --as and copy the files.";
+const NOT_SHARED: &str = "The new volume is local: all pods must run on one node, and the claim's manifest must not set \
+    volumeName. To keep its volume, restore with --as and copy the files.";
 const VERIFIED: &str = "Before any pod stops, this command downloads the whole backup to verify it. If the application is \
     down already, --skip-verify saves that time.";
 

@@ -10,7 +10,7 @@ use backup_model::{Subject, restore};
 use client::PatchKind;
 use explain::text::paragraph;
 use explain::undelete;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use master::CHECKED_RESTORES_LEVEL;
 use placement::claims;
 use serde_json::{Value, json};
@@ -92,7 +92,9 @@ pub async fn run(connection: &Connection, name: ClaimName, volume: &str, args: &
         Some(existing) => json!(existing),
         None => from_journal(connection, volume).await?,
     };
-    restore::check_return(&claim, present.as_ref(), &decode(&manifest)?).map_err(refused)?;
+    let former: PersistentVolume = decode(&manifest)?;
+    restore::check_return(&claim, present.as_ref(), &former).map_err(refused)?;
+    check_node(connection, volume, &former).await?;
     let replaced = claims::bound_volume(&claim).filter(|present| *present != volume);
     let mut plan =
         format!("Claim {shown} gets its former volume {volume} back. Its pods are stopped, and start again.");
@@ -128,6 +130,20 @@ pub async fn run(connection: &Connection, name: ClaimName, volume: &str, args: &
         println!("To go back:\n  {}", command(&name, replaced));
     }
     Ok(())
+}
+
+/// Refuses a local volume that no working node could serve.
+async fn check_node(connection: &Connection, name: &str, volume: &PersistentVolume) -> Result<(), Error> {
+    let Some(host) = claims::local_node(volume) else { return Ok(()) };
+    let node: Option<Node> = find(&connection.client, "/api/v1/nodes", host).await?;
+    let conditions = node.and_then(|node| node.status?.conditions).unwrap_or_default();
+    if conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True") {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "the data of volume {name} is on node {host}, which is not Ready: bring that node back, and repeat the command. \
+         Nothing was changed"
+    )))
 }
 
 /// Gives a recreated volume its own reclaim policy, so that its node puts it away again and the command can be repeated.

@@ -39,6 +39,14 @@ impl Worker {
         self.memory.failure.clone().filter(|(_, since)| since.elapsed() > PATIENCE).map(|(error, _)| error)
     }
 
+    /// Reports an image that has neither a record nor DRBD's metadata. Restored masters then need not wait for the secondary.
+    pub(super) fn report_local_image(&mut self) {
+        let [image, metadata] = self.replica.files.paths();
+        if image.is_file() && matches!(metadata.try_exists(), Ok(false)) {
+            self.memory.report = Some(Report { has_image: true, ..Report::default() });
+        }
+    }
+
     pub(super) fn update_report(&mut self, record: &Record, local: &LocalState, hint: &Hint) {
         let Replica { context, host, files, saved, .. } = &self.replica;
         let [image, _] = files.paths();
