@@ -60,6 +60,7 @@ fn objects_return_despite_taken_ports_changed_rules_and_a_new_namespace() {
     let output = shop.ok("restore namespace/shop");
     assert_eq!(output.matches("has a new node port").count(), 2, "{output}");
     assert!(output.contains("team=a`"), "{output}");
+    assert!(output.contains("ServiceAccount default exists"), "{output}");
     shop.await_pod("shop", "db-0");
     assert_eq!(shop.kubectl("get pod/db-0 -o jsonpath={.spec.imagePullSecrets[0].name}"), "pull");
     assert_eq!(shop.kubectl("get pod/urgent -o jsonpath={.spec.priority}"), "2");

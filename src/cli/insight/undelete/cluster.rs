@@ -8,7 +8,7 @@ use explain::text::printable;
 use explain::undelete::{Restoration, Step};
 use serde_json::Value;
 
-use super::restorer::{owners_of, path_of};
+use super::restorer::{is_default_account, lacks_settings, owners_of, path_of};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
@@ -28,6 +28,13 @@ pub async fn adapt(client: &Client, restoration: &mut Restoration) -> Result<(),
         && let Some(present) = read(client, &path_of(step)).await?
     {
         restoration.notes.extend(missing_labels(step, &present));
+    }
+    if let Some(step) = restoration.steps.iter().find(|step| is_default_account(step))
+        && let Some(present) = read(client, &path_of(step)).await?
+        && lacks_settings(step, &present)
+    {
+        let note = "ServiceAccount default exists without settings, and gets its former ones, such as pull secrets.";
+        restoration.notes.push(note.to_owned());
     }
     Ok(())
 }

@@ -51,6 +51,16 @@ fn field_key(uid: &Value) -> String {
     format!("k:{}", json!({"uid": uid}))
 }
 
+/// A controller creates the ServiceAccount `default` with each namespace, without its pull secrets.
+pub(super) fn is_default_account(step: &Step) -> bool {
+    step.object.resource == "serviceaccounts" && step.object.name == "default"
+}
+
+/// Whether an existing ServiceAccount is a blank successor of one that had settings.
+pub(super) fn lacks_settings(step: &Step, existing: &Value) -> bool {
+    existing["metadata"]["uid"] != *step.uid && !has_settings(existing) && has_settings(&step.manifest)
+}
+
 /// Whether a ServiceAccount has more than its controller creates.
 fn has_settings(account: &Value) -> bool {
     let paths =
@@ -257,11 +267,7 @@ impl<'a> Restorer<'a> {
             let note = release_refused_address(manifest, &refusal.to_string());
             restored.notes.push(note.ok_or(refusal)?);
         };
-        // A controller creates the account `default` with each namespace, without its pull secrets.
-        let is_default_account = step.object.resource == "serviceaccounts" && step.object.name == "default";
-        let lacks_settings =
-            existing["metadata"]["uid"] != *step.uid && !has_settings(&existing) && has_settings(manifest);
-        if is_default_account && (self.has_new_namespace || lacks_settings) {
+        if is_default_account(step) && (self.has_new_namespace || lacks_settings(step, &existing)) {
             let account = self.client.patch(&with_manager(&path_of(step)), PatchKind::Merge, manifest).await?;
             return Ok((account, restored));
         }

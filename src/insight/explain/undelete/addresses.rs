@@ -31,6 +31,14 @@ pub fn release_refused_address(service: &mut Value, refusal: &str) -> Option<Str
     let lacks_family = refusal.contains("not configured on this cluster");
     let is_outside =
         refusal.contains("The range of valid IPs is") || (lacks_family && refusal.contains("spec.clusterIPs"));
+    // The first address may be valid, and chosen by the user.
+    if is_outside
+        && let Some(Value::Array(addresses)) = service.pointer_mut("/spec/clusterIPs")
+        && addresses.len() > 1
+    {
+        addresses.truncate(1);
+        return Some("It does not get its second cluster IP back, because this cluster has other ranges.".to_owned());
+    }
     if is_outside && service["spec"]["clusterIP"].is_string() {
         remove(service, "/spec", &["clusterIP", "clusterIPs"]);
         return Some("It has a new cluster IP, because the former one is outside this cluster's range.".to_owned());
@@ -45,6 +53,13 @@ pub fn release_refused_address(service: &mut Value, refusal: &str) -> Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn second_cluster_ip_is_released_before_the_first() {
+        let mut service = json!({"spec": {"clusterIP": "10.96.0.7", "clusterIPs": ["10.96.0.7", "fd00::7"]}});
+        release_refused_address(&mut service, "spec.clusterIPs: The range of valid IPs is fd01::/112").unwrap();
+        assert_eq!(service, json!({"spec": {"clusterIP": "10.96.0.7", "clusterIPs": ["10.96.0.7"]}}));
+    }
 
     #[test]
     fn value_is_released_once_unless_the_user_chose_it_and_can_free_it() {

@@ -221,7 +221,9 @@ fn copy_belongs_to_nothing_that_manages_the_original() {
     let tracked = json!({"metadata": {"labels": {"argocd.argoproj.io/instance": "prod"},
         "annotations": {"argocd.argoproj.io/tracking-id": "prod:/Secret:shop/a"}}});
     let objects = vec![
-        owned_by("Tenant/prod", object("secrets", "Secret", "a", tracked)),
+        owned_by("Tenant/prod", object("secrets", "Secret", "a", tracked.clone())),
+        object("ingresses.networking.k8s.io", "Ingress", "web", json!({})),
+        owned_by("Ingress/web", object("secrets", "Secret", "tls", tracked)),
         owned_by("Namespace/shop", object("secrets", "Secret", "b", json!({}))),
     ];
     let mentions =
@@ -229,6 +231,7 @@ fn copy_belongs_to_nothing_that_manages_the_original() {
     assert_eq!(mentions(&restored(objects.clone(), None)), 4);
     let copy = restored(objects, Some(&COPY));
     assert_eq!(mentions(&copy), 0);
+    assert!(!manifest(&copy, "Secret/tls").unwrap().to_string().contains("argocd"), "its owner is left out");
     assert_eq!(manifest(&copy, "Secret/b").unwrap()["metadata"]["ownerReferences"][0]["name"], "test");
 }
 

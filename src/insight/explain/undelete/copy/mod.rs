@@ -110,8 +110,9 @@ fn detach(one: &mut BackedUp, uids: &BTreeSet<&str>) {
     if let Some(owners) = one.object.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut) {
         owners.retain(|owner| owner["uid"].as_str().is_some_and(|uid| uids.contains(uid)));
     }
-    // Argo CD prunes no dependents, and their controller may select them by the label.
-    if one.controller().is_none() {
+    // Argo CD prunes no dependents, and a workload may select its own by the label. Other dependents can lose their owner.
+    let is_of_workload = ["pods", "replicasets.apps", "controllerrevisions.apps"].contains(&one.resource.as_str());
+    if !is_of_workload || one.controller().is_none() {
         remove(&mut one.object, "/metadata/labels", &["argocd.argoproj.io/instance"]);
     }
     remove(&mut one.object, "/metadata/annotations", &["argocd.argoproj.io/tracking-id"]);
