@@ -6,7 +6,7 @@ import re
 from harness import manifests
 from harness.lab import Lab
 from harness.process import until
-from harness.replicas import Claim, Writer, await_no_devices
+from harness.replicas import Claim, Writer, await_no_devices, settings
 from harness.site import on_each
 
 from .replica_failures import fault
@@ -111,6 +111,20 @@ def test_restore_and_its_way_back_serve_on_one_copy_while_the_other_node_is_down
         writer.await_writes(secondary)
         assert f"on node {primary.name}, which is not Ready" in cluster.admin.run(way_back, check=False).stderr
     writer.settle()
+
+
+def test_volume_is_restored_on_nodes_without_space_for_another(lab: Lab) -> None:
+    cluster = lab.replicas()
+    with settings(cluster.nodes, "volumesSize: 48Mi"), store(lab, cluster):
+        writer = Writer(cluster)
+        primary, _ = writer.settle()
+        line = writer.acknowledged(primary)[-1]
+        writer.barque("backup now pvc/data")
+        writer.exec("touch /data/newer; sync /data")
+        output = " ".join(writer.barque("restore pvc/data --yes").split())
+        assert "CANNOT BE KEPT" in output, output
+        writer.settle()
+        writer.exec(f"grep '{line}' /data/log; test ! -e /data/newer")
 
 
 def test_block_and_xfs_volumes_of_one_pod_idle_and_move_together_with_encryption(lab: Lab) -> None:

@@ -15,7 +15,7 @@ use master::CHECKED_RESTORES_LEVEL;
 use placement::claims;
 use serde_json::{Value, json};
 
-use super::claims::{VOLUMES, record_of};
+use super::claims::{VOLUMES, former_volume, record_of};
 use super::plan::{Plan, claims_path, decode, find};
 use super::{confirm, follow};
 use crate::Error;
@@ -32,13 +32,7 @@ const NODE_DEADLINE: Duration = Duration::from_secs(30);
 pub async fn commands(connection: &Connection, plan: &Plan) -> Result<Vec<(ClaimName, String)>, Error> {
     let mut commands = Vec::new();
     for claim in plan.restores.iter().map(|request| &request.target) {
-        let Some(present) = find(&connection.client, &claims_path(&claim.namespace), &claim.name).await? else {
-            continue;
-        };
-        let former = match record_of(connection, claim, &present).await?.restore {
-            Some(restore) if !restore.is_return() => restore.former.map(|former| former.volume),
-            _ => claims::bound_volume(&present).map(str::to_owned),
-        };
+        let former = former_volume(connection, claim).await?;
         commands.extend(former.map(|volume| (claim.clone(), command(claim, &volume))));
     }
     if !commands.is_empty() && is_level_too_low(connection).await {
