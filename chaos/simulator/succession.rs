@@ -53,7 +53,7 @@ struct Site {
     role: Role,
 }
 
-/// What has really happened to a site, whatever its settings say.
+/// The true history of a site, whatever its settings say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// The site owned the store when it last looked.

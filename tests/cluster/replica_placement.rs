@@ -135,7 +135,9 @@ fn pending_expansion_does_not_hide_a_lost_copy() {
     agents.database("db", "a", Value::Null);
     agents.synchronize("db");
     agents.set_ready("b", false);
+    agents.kubectl(&format!("annotate pv --all volumes.barque/size={}", 1 << 30));
     agents.kubectl(&format!("patch pvc db -p {}", json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}})));
+    until("the expansion", || agents.kubectl("get pvc db -o json").contains("FileSystemResizePending"));
     let why = output(&agents, "why -n default");
     assert!(why.contains("has only one current copy"), "{why}");
 }

@@ -37,6 +37,8 @@ pub(crate) struct Storage {
     pub drivers: Drivers,
     /// Whether the cluster's level allows replicated volumes.
     pub may_replicate: bool,
+    /// Whether it allows a restored or undeleted volume a secondary that is down, cordoned or deleted.
+    pub allows_absent_secondary: bool,
     /// Bound claims that ask for a larger volume, for another node, or for a replica.
     pub requesting_claims: BTreeSet<ClaimKey>,
     /// Contents that have no room yet.
@@ -148,6 +150,12 @@ impl Storage {
     /// Whether room is requested without a pending pod: for a volume that is to grow or to move, or for a snapshot.
     pub fn has_requests(&self) -> bool {
         !self.requesting_claims.is_empty() || !self.requesting_contents.is_empty()
+    }
+
+    /// Takes over what the cluster's level allows.
+    pub fn set_level(&mut self, level: u32) {
+        self.may_replicate = level >= state::level::REPLICATED_VOLUMES;
+        self.allows_absent_secondary = level >= state::level::CHECKED_RESTORES;
     }
 
     /// A claim with the volume that it is bound to.

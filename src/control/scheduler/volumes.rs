@@ -349,15 +349,14 @@ fn unbound<'a>(claim: &PersistentVolumeClaim, name: &str, classes: &'a Classes) 
 fn check_replicas(claim: &PersistentVolumeClaim, class: &Class, snapshot: &Snapshot) -> Result<(), Reason> {
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let bytes = claims::requested_bytes(claim);
-    let is_restored = claims::restore_of(claim).is_some();
+    let is_urgent = claims::restore_of(claim).is_some() && snapshot.storage.allows_absent_secondary;
     if let Some(count) = class.parameters.get("replicas").filter(|count| !["1", "2"].contains(&count.as_str())) {
         return Err(format!("the parameter replicas of storage class {:?} is {count:?}: set it to 1 or 2", class.name));
     }
     if !snapshot.storage.may_replicate {
         return Err(format!("persistentvolumeclaim {name:?} is replicated, which needs `barque upgrade finish`"));
     }
-    let counts =
-        |node: &NodeInfo| if is_restored { node.could_hold_replica(bytes) } else { node.accepts_replica(bytes) };
+    let counts = |node: &NodeInfo| if is_urgent { node.could_hold_replica(bytes) } else { node.accepts_replica(bytes) };
     match snapshot.nodes.iter().filter(|node| counts(node) && class.allows(&node.node)).take(2).count() {
         2 => Ok(()),
         found => Err(format!(

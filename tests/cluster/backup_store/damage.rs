@@ -1,6 +1,7 @@
 //! Restores from a damaged repository.
 
 use std::fs;
+use std::path::PathBuf;
 
 use harness::s3;
 use testkit::require;
@@ -9,14 +10,20 @@ use super::{CLAIM, NEEDS, Shop};
 
 const RESTORE: &str = "restore pvc/data-db-0 -n shop";
 
-#[test]
-fn damaged_file_is_named_and_the_others_are_restored_on_request() {
-    require!(s3::is_installed(), "{NEEDS}");
+/// A shop without scheduled backups, and the directory of its store, whose files a test can damage.
+pub(super) fn shop_with_directory_store() -> (Shop, PathBuf) {
     let shop = Shop::start(1, 1);
     let store = shop.server.file("store");
     fs::create_dir(&store).unwrap();
     shop.kubectl("annotate pvc data-db-0 backup.barque/schedule=never");
     shop.ok(&format!("backup enable {} --recovery-file {}", store.display(), shop.server.file("key").display()));
+    (shop, store)
+}
+
+#[test]
+fn damaged_file_is_named_and_the_others_are_restored_on_request() {
+    require!(s3::is_installed(), "{NEEDS}");
+    let (shop, store) = shop_with_directory_store();
     let shell =
         |script: String| harness::fixture::run(std::process::Command::new("sh").args(["-ec", &script])).unwrap();
     shell(format!("head -c 2M /dev/urandom > {}/video", shop.volume("shop", CLAIM).display()));

@@ -23,11 +23,7 @@ fn enlarge(shop: &Shop) -> String {
 #[test]
 fn volume_is_deleted_for_space_only_with_consent_and_an_intact_backup() {
     require!(s3::is_installed(), "{NEEDS}");
-    let shop = Shop::start(1, 1);
-    let store = shop.server.file("store");
-    fs::create_dir(&store).unwrap();
-    shop.kubectl("annotate pvc data-db-0 backup.barque/schedule=never");
-    shop.ok(&format!("backup enable {} --recovery-file {}", store.display(), shop.server.file("key").display()));
+    let (shop, store) = super::damage::shop_with_directory_store();
     let intact = format!("{RESTORE} --at {}", shop.back_up());
     let volume = enlarge(&shop);
     let shell =

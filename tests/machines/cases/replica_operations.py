@@ -121,6 +121,10 @@ def test_volume_is_restored_on_nodes_without_space_for_another(lab: Lab) -> None
         line = writer.acknowledged(primary)[-1]
         writer.barque("backup now pvc/data")
         writer.exec("touch /data/newer; sync /data")
+        cluster.kubectl(f"cordon {primary.name}")
+        refusal = cluster.admin.run(f"barque restore pvc/data --yes -n {cluster.namespace}", check=False).stderr
+        cluster.kubectl(f"uncordon {primary.name}")
+        assert "whose node is cordoned" in refusal, refusal
         output = " ".join(writer.barque("restore pvc/data --yes").split())
         assert "CANNOT BE KEPT" in output, output
         writer.settle()

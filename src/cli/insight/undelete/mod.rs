@@ -55,7 +55,7 @@ impl Restored {
         Self { error: Some(printable(error)), ..Self::new(step, "failed") }
     }
 
-    /// Its line, with its error and its notes.
+    /// The object's line, with its error and its notes.
     pub fn render(&self) -> String {
         let details: String = self.error.iter().chain(&self.notes).map(|text| paragraph("          ", text)).collect();
         format!("{}\n{details}", printable(&format!("{:<9} {}", self.result, self.object)))

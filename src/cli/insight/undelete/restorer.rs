@@ -294,7 +294,8 @@ impl<'a> Restorer<'a> {
 
     /// Adds the references to owners that were restored after this dependent, unless a controller has done so.
     async fn adopt(&self, step: &Step) -> Result<(), client::Error> {
-        let (path, mut conflicts) = (path_of(step), 0);
+        let path = path_of(step);
+        let mut conflicts = 0;
         loop {
             let mut object = match self.client.get(&path).await {
                 // Its controller has adopted it, and has no use for it.

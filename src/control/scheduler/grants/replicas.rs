@@ -62,7 +62,7 @@ fn is_waiting(volume: &PersistentVolume) -> bool {
 fn departed_secondary(volume: &PersistentVolume, snapshot: &Snapshot) -> Option<String> {
     let former = replicas::former_secondary(volume)?;
     let primary = &snapshot.nodes[snapshot.index_of_host(claims::local_node(volume)?)?];
-    let can_serve = is_waiting(volume) && snapshot.storage.may_replicate && replicas::has_drbd(&primary.node);
+    let can_serve = is_waiting(volume) && snapshot.storage.allows_absent_secondary && replicas::has_drbd(&primary.node);
     (can_serve && snapshot.index_of_host(&former).is_none()).then_some(former)
 }
 
@@ -112,7 +112,7 @@ fn choose(
     }
     let class = volume.spec.as_ref().and_then(|spec| storage.classes.get(spec.storage_class_name.as_deref()?));
     let present = replicas::other_nodes(volume);
-    let is_urgent = is_waiting(volume);
+    let is_urgent = is_waiting(volume) && storage.allows_absent_secondary;
     let is_candidate = |node: &NodeInfo| {
         node.name != primary.name
             && !present.contains(&node.name)

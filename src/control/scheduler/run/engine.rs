@@ -52,7 +52,7 @@ impl Engine {
     pub fn decide(&mut self, state: &State, now: Instant) -> Writes {
         let mut writes = Writes::default();
         self.mirror.snapshot.now_seconds = base::clock::now().as_second();
-        self.mirror.snapshot.storage.may_replicate = state.level() >= state::level::REPLICATED_VOLUMES;
+        self.mirror.snapshot.storage.set_level(state.level());
         if std::mem::take(&mut self.grants_due) {
             writes.grants = grant(&mut self.mirror.snapshot);
         }

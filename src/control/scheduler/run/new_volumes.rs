@@ -124,8 +124,8 @@ impl Trial<'_> {
             if !self.placed.contains(&pod.uid) {
                 self.place_pod(pod, if class.reserves() { 0 } else { bytes }).map_err(|reason| {
                     format!(
-                        "pod {} could not start with the new volume of claim {} ({reason}): remove the cause, or scale its \
-                         workload to zero first",
+                        "pod {} could not start with the new volume of claim {} ({reason}): remove the cause. With space \
+                         for both volumes, you can instead scale its workload to zero first",
                         pod.name, key.1
                     )
                 })?;
@@ -238,6 +238,9 @@ fn hosts_with_space(snapshot: &Snapshot, class: &Class, is_replicated: bool, byt
 
 /// The hosts that can have a copy of a replicated volume. Those that are down or cordoned come last.
 fn hosts_for_replica(snapshot: &Snapshot, class: &Class, bytes: i64) -> Vec<String> {
+    if !snapshot.storage.allows_absent_secondary {
+        return hosts_with_space(snapshot, class, true, bytes);
+    }
     let suitable = snapshot.nodes.iter().filter(|node| node.could_hold_replica(bytes) && class.allows(&node.node));
     let ranked: BTreeSet<_> =
         suitable.map(|node| (node.accepts_replica(bytes), node.volume_room, node.host())).collect();

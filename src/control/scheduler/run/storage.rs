@@ -45,7 +45,7 @@ pub(super) fn sync(storage: &mut Storage, key: &Key, stored: Option<&Stored>, st
 pub(super) fn sync_classes(storage: &mut Storage, state: &State) {
     let classes: Vec<StorageClass> = state.list(&CLASSES.into()).filter_map(|class| decode(class)).collect();
     storage.classes = claims::Classes::of(&classes);
-    storage.may_replicate = state.level() >= state::level::REPLICATED_VOLUMES;
+    storage.set_level(state.level());
 }
 
 /// Finds the data of a VolumeSnapshot: those of a content that it names, and that names it.

@@ -19,7 +19,7 @@ use super::sealed;
 use super::service::{Opened, Service, refused};
 
 const WITHOUT_SPACE: &str = "a restore without space for both volumes";
-/// What a node leaves free when it fills a volume that reserves no space.
+/// The space that a node leaves free when it fills a volume that reserves no space.
 const SPARE_BYTES: u64 = 256 << 20;
 
 /// Returns for each restore why it cannot begin: for lack of size, quota, capacity, or a node for its pods.
@@ -71,14 +71,21 @@ fn check_deletion(opened: &Opened, request: &RestoreRequest) -> Result<(), Statu
         "and this cluster does not back up to that store, so another one could prune the backup: add a node"
     } else if former.reclaim_policy != "Delete" {
         "which is to be retained: set its reclaim policy to Delete"
-    } else if former.node.is_none_or(|node| is_lost(state, &node)) {
+    } else if former.node.as_ref().is_none_or(|node| is_lost(state, node)) {
         "whose node is not Ready: bring that node back, add one"
+    } else if !has_stopped_pods && former.node.is_some_and(|node| is_cordoned(state, &node)) {
+        "whose node is cordoned: uncordon that node, add one"
     } else if !has_stopped_pods && !has_scheduled_pod(state, &request.target) {
         "and no pod on a node uses the claim, so none is known to start afterwards: scale its workload up"
     } else {
         return Ok(());
     };
     Err(refused(format!("there is no space for a new volume beside {name}, {obstacle}, or raise volumesSize")))
+}
+
+fn is_cordoned(state: &State, name: &str) -> bool {
+    let node = state.get(&Key::new("nodes", "", name)).and_then(|node| node.typed::<Node>().ok());
+    node.is_some_and(|node| node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)))
 }
 
 /// Whether an active pod on a node uses a claim. The scheduler's trial checks no pod without a node.
@@ -288,9 +295,7 @@ pub(super) fn return_to_volume(opened: &Opened, wanted: &VolumeReturn) -> Result
     let present = claims::bound_volume(&claim).and_then(|name| volume(&opened.state, name));
     restore::check_return(&claim, present.as_deref(), &former).map_err(refused)?;
     if let Some(node) = claims::local_node(&former) {
-        let found = opened.state.get(&Key::new("nodes", "", node)).and_then(|node| node.typed::<Node>().ok());
-        let is_cordoned = found.is_some_and(|node| node.spec.as_ref().is_some_and(|it| it.unschedulable == Some(true)));
-        if is_cordoned || is_lost(&opened.state, node) {
+        if is_cordoned(&opened.state, node) || is_lost(&opened.state, node) {
             return Err(refused(format!(
                 "volume {name} is on node {node}, which takes no pods: uncordon it, or bring it back"
             )));
