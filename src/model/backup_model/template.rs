@@ -19,6 +19,8 @@ const OF_THE_VOLUME: [&str; 6] = [
 ];
 /// The annotations that choose a kind of volume. A copy gets only these.
 const OF_A_COPY: [&str; 2] = [REPLICAS, "volume.beta.kubernetes.io/storage-class"];
+/// Larger managed fields are left out, because a record is written in one transaction with its claim and its volume.
+const FIELD_OWNERS_BYTES_MAX: usize = 64 << 10;
 
 /// The manifest of a claim as its user wrote it. It has no owner references: an owner that is gone would have the new
 /// claim deleted.
@@ -37,7 +39,10 @@ pub fn of(claim: &PersistentVolumeClaim) -> Value {
     // Without its field owners, a server-side apply that changes the claim has conflicts.
     if let Some(entries) = &claim.metadata.managed_fields {
         let entries: Vec<_> = entries.iter().filter(|entry| entry.subresource.is_none()).collect();
-        template["metadata"]["managedFields"] = json!(entries);
+        let entries = json!(entries);
+        if entries.to_string().len() <= FIELD_OWNERS_BYTES_MAX {
+            template["metadata"]["managedFields"] = entries;
+        }
     }
     template
 }
