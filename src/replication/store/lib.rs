@@ -53,7 +53,7 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 pub struct Store {
     replica: Arc<Replica>,
     proposer: Arc<dyn Proposer>,
-    bytes_max: u64,
+    bytes_max: Arc<AtomicU64>,
     /// Size limit of the state while disks are nearly full, in bytes; [`u64::MAX`] while they are not.
     disk_pressure_max: Arc<AtomicU64>,
 }
@@ -61,18 +61,28 @@ pub struct Store {
 impl Store {
     /// A store that reads from `replica` and writes through `proposer`; its state may hold [`STATE_BYTES_MAX`].
     pub fn new(replica: Arc<Replica>, proposer: Arc<dyn Proposer>) -> Self {
-        Self { replica, proposer, bytes_max: STATE_BYTES_MAX, disk_pressure_max: Arc::new(AtomicU64::new(u64::MAX)) }
+        Self {
+            replica,
+            proposer,
+            bytes_max: Arc::new(AtomicU64::new(STATE_BYTES_MAX)),
+            disk_pressure_max: Arc::new(AtomicU64::new(u64::MAX)),
+        }
     }
 
-    /// The same store with another size limit, in bytes as [`State::bytes`] counts them.
+    /// The same store with a size limit of its own, in bytes as [`State::bytes`] counts them.
     #[must_use]
     pub fn limited_to(self, bytes_max: u64) -> Self {
-        Self { bytes_max, ..self }
+        Self { bytes_max: Arc::new(AtomicU64::new(bytes_max)), ..self }
+    }
+
+    /// Changes the size limit of this store and all its clones.
+    pub fn set_bytes_max(&self, bytes_max: u64) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
     /// How many bytes the state may hold for writes through this store.
     pub fn bytes_max(&self) -> u64 {
-        self.bytes_max
+        self.bytes_max.load(Ordering::Relaxed)
     }
 
     /// Sets another, lower size limit for all clones of this store, because the disks of the masters are nearly full;
@@ -88,7 +98,7 @@ impl Store {
 
     /// Checks the size limits of the state and of the disks.
     fn check_room(&self, state: &State, transaction: &Transaction) -> Result<(), Error> {
-        limit::check(state, transaction, self.bytes_max)?;
+        limit::check(state, transaction, self.bytes_max())?;
         let disk_pressure_max = self.disk_pressure_max.load(Ordering::Relaxed);
         let fits =
             disk_pressure_max == u64::MAX || limit::check_under_disk_pressure(state, transaction, disk_pressure_max);
