@@ -31,6 +31,8 @@ pub struct Options {
     pub writes_max: usize,
     /// The same for watches and streams; agents have several times as many.
     pub longrunning_max: usize,
+    /// Most bytes that requests, responses and their buffers hold together.
+    pub in_flight_bytes_max: usize,
     /// How long a read or write waits for a permit before it gets 429.
     pub queue_wait: Duration,
     /// Most pods and workloads that wait for the scheduler or their controller before new ones get 429.
@@ -63,6 +65,7 @@ impl Default for Options {
             reads_max: 400,
             writes_max: 200,
             longrunning_max: 16_384,
+            in_flight_bytes_max: 512 << 20,
             queue_wait: Duration::from_secs(1),
             backlog_max: 20_000,
             watch_min: Duration::from_secs(30 * 60),
