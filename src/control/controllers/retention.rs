@@ -8,16 +8,20 @@ use jiff::Timestamp;
 use objects::{Key, time};
 use registry::Draft;
 use serde::Deserialize;
-use state::{Revision, State, Stored};
+use state::{HistoryLimits, Revision, State, Stored};
 use tokio::time::Instant;
 
 use crate::framework::reads;
-use crate::{Context, Error};
+use crate::{Context, Error, RealTime};
 
 /// The interval of compactions: short compared with the age of history, long compared with the cost.
 const COMPACT_EVERY: Duration = Duration::from_secs(5);
 /// Most revisions that one log entry compacts. Writes and Raft's heartbeats wait while it is applied.
 const COMPACT_REVISIONS: u64 = 4_000;
+/// The bytes of history that one log entry compacts, or an eighth of a large history. The journal copies them into rows.
+const COMPACT_BYTES: u64 = 4 << 20;
+/// The shortest interval between checks of the history's size, while the state changes.
+const SIZE_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// The interval at which old events are deleted; all events are read for it.
 const EVENTS_EVERY: Duration = Duration::from_secs(300);
 /// The delay of the first deletion of old events: a new leader has more urgent work.
@@ -52,7 +56,11 @@ async fn run(context: &Context) {
             if let Err(error) = compact(context).await {
                 tracing::debug!(%error, "compaction failed, retrying");
             }
-            tokio::time::sleep(COMPACT_EVERY).await;
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep(COMPACT_EVERY) => {}
+                () = history_exceeds_budget(context) => {}
+            }
         }
     };
     let deletions = async {
@@ -72,17 +80,36 @@ async fn run(context: &Context) {
     }
 }
 
+/// Waits until the history exceeds its share of memory. Large writes can add hundreds of MiB within one interval.
+async fn history_exceeds_budget(context: &Context) {
+    let mut changes = context.store.changes();
+    loop {
+        tokio::time::sleep(SIZE_CHECK_EVERY).await;
+        if context.store.current().is_compaction_urgent() || changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The newest revision that one log entry may compact, after the history was compacted up to `compacted`.
+fn step_end(state: &State, compacted: Revision) -> Revision {
+    let (_, bytes) = state.history_size();
+    let bytes_max = bytes.saturating_sub(COMPACT_BYTES.max(bytes / 8));
+    let by_size = state.compaction_due(0, HistoryLimits { bytes_max, age_ms_max: u64::MAX, events_max: usize::MAX });
+    Revision(by_size.unwrap_or(state.revision()).0.clamp(compacted.0 + 1, compacted.0 + COMPACT_REVISIONS))
+}
+
 async fn compact(context: &Context) -> Result<(), Error> {
     let state = context.store.current();
     // By the time in the log: the clock of this master may differ from that of an earlier leader.
-    let Some(until) = state.compaction_due(state.time_ms(), context.options.history) else {
+    let Some(until) = state.compaction_due(state.time_ms(), state.history_limits(context.options.history)) else {
         return Ok(());
     };
     let mut compacted = state.compacted();
     // It would keep the compacted objects in memory.
     drop(state);
     while compacted < until {
-        compacted = until.min(Revision(compacted.0 + COMPACT_REVISIONS));
+        compacted = until.min(step_end(&context.store.current(), compacted));
         let outcome = base::within(COMPACT_DEADLINE, "a compaction", (context.options.compact)(compacted)).await;
         outcome.map_err(|elapsed| store::Error::Unknown(elapsed.to_string()))??;
     }
@@ -91,7 +118,9 @@ async fn compact(context: &Context) -> Result<(), Error> {
 
 async fn delete_old_events(context: &Context) -> Result<(), Error> {
     let (ttl, max) = (context.options.event_ttl, context.options.events_max);
-    let old = reads::scan(context.store.current(), move |state| old_events(state, base::clock::now(), ttl, max)).await;
+    let real_time = context.real_time().clone();
+    let find = move |state: &State| old_events(state, &real_time, base::clock::now(), ttl, max);
+    let old = reads::scan(context.store.current(), find).await;
     for batch in old.chunks(BATCH) {
         let began = Instant::now();
         match delete(context, batch).await {
@@ -149,22 +178,22 @@ struct Metadata {
     creation_timestamp: Option<String>,
 }
 
-/// When an event last occurred; one without a time counts as the oldest.
-fn last_seen(event: &Stored) -> Timestamp {
+/// When an event last occurred; one without a time counts as the oldest. That is never before its creation, although the
+/// clock of its source may say so.
+fn last_seen(event: &Stored, real_time: &RealTime, now: Timestamp) -> Timestamp {
     let times: Times = serde_json::from_slice(event.object.bytes()).unwrap_or_default();
     let series = times.series.and_then(|series| series.last_observed_time);
-    [series, times.last_timestamp, times.event_time, times.metadata.creation_timestamp]
-        .into_iter()
-        .flatten()
-        .find_map(|text| time::parse(&text).ok())
-        .unwrap_or(Timestamp::UNIX_EPOCH)
+    let read = |text: String| time::parse(&text).ok().map(|stamp| real_time.corrected(stamp, now));
+    let reported = [series, times.last_timestamp, times.event_time].into_iter().flatten().find_map(read);
+    let created = times.metadata.creation_timestamp.and_then(read);
+    reported.max(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// Events that are older than `ttl`, and the oldest of those beyond `max`.
-fn old_events(state: &State, now: Timestamp, ttl: Duration, max: usize) -> Vec<Arc<Stored>> {
+fn old_events(state: &State, real_time: &RealTime, now: Timestamp, ttl: Duration, max: usize) -> Vec<Arc<Stored>> {
     let start = Key::new("events", "", "");
     let mut all: Vec<(Timestamp, &Arc<Stored>)> =
-        state.list_from(start).map(|event| (last_seen(event), event)).collect();
+        state.list_from(start).map(|event| (last_seen(event, real_time, now), event)).collect();
     all.sort_by_key(|(at, event)| (*at, event.revision));
     let surplus = all.len().saturating_sub(max);
     let limit = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
@@ -280,6 +309,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn history_beyond_the_memory_budget_is_compacted_at_once_in_small_steps() {
+        use objects::records::memory::{self, ClusterMemory, Retention};
+
+        let leader = Leader::new();
+        let retention = Retention { history_bytes: 4 << 20, ..Retention::default() };
+        let budget = ClusterMemory { retention, ..ClusterMemory::default() };
+        let object = Arc::new(memory::record(&budget, "u", Timestamp::UNIX_EPOCH).unwrap());
+        leader.direct.write(vec![Change::Put { key: memory::record_key(), object }]);
+        let (running, mut proposals) = leader.start(|options| options.history.age_ms_max = u64::MAX);
+        tokio::time::sleep(COMPACT_EVERY / 10).await;
+        for digit in 0..10 {
+            let metadata = json!({"name": "large", "namespace": "default", "uid": "large"});
+            let data = json!({"key": digit.to_string().repeat(1_000_000)});
+            let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+            leader.write(Duration::ZERO, &value);
+        }
+        tokio::time::sleep(COMPACT_EVERY / 10).await;
+        assert!(leader.store.current().history_size().1 <= 3 << 20);
+        assert_eq!(std::iter::from_fn(|| proposals.try_recv().ok()).count(), 2);
+        leader.shutdown.trigger();
+        running.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn long_history_is_compacted_in_several_entries_without_a_pause() {
         let leader = Leader::new();
         (0..=COMPACT_REVISIONS)
@@ -385,7 +438,7 @@ mod tests {
             state.apply(id as u64 + 1, &Command::Transact(vec![transaction])).unwrap();
         }
         let names = |max: usize| -> Vec<String> {
-            let old = old_events(&state, now, Duration::from_secs(3600), max);
+            let old = old_events(&state, &RealTime::default(), now, Duration::from_secs(3600), max);
             old.iter().map(|event| event.key.name.to_string()).collect()
         };
         assert_eq!(names(100), ["b", "e"]);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Sum;
 use crate::event::{Event, EventKind};
 use crate::journal::Note;
-use crate::retained::{self, Events, Retained};
+use crate::retained::{Events, Retained};
 use crate::rows::{self, ObjectRow};
 use crate::state::Objects;
 use crate::{Error, Revision, Row, Stored, Table, Write, command, level};
@@ -147,20 +147,22 @@ impl History {
     }
 
     /// Removes all events up to and including `until`, and returns the deletions of their rows.
-    pub fn compact(&mut self, until: Revision) -> Vec<Write> {
+    pub fn compact(&mut self, until: Revision, limits: HistoryLimits) -> Vec<Write> {
         if until <= self.compacted {
             return Vec::new();
         }
-        let (limits, before, now_ms) = (HistoryLimits::default(), self.compacted, self.time_ms());
+        let before = self.compacted;
+        let now_ms = self.time_ms();
+        let retained_bytes_max = limits.bytes_max / 4;
         let is_early = self.weight > limits.bytes_max || self.len() > limits.events_max;
-        let heavy = self.by_resource.iter().filter(|(_, events)| events.weight() > retained::BYTES_MAX);
+        let heavy = self.by_resource.iter().filter(|(_, events)| events.weight() > retained_bytes_max);
         let heavy: Vec<Resource> = heavy.map(|(resource, _)| resource.clone()).collect();
         let removed = self.remove_until(until);
         let deletion = |event: &Arc<Event>| Write::Delete { table: Table::History, key: row_key(event.revision()) };
         let writes = removed.iter().map(deletion).collect();
         if is_early {
             let retained = self.retained.get_or_insert_with(|| Arc::new(Retained::new(before)));
-            Arc::make_mut(retained).add(removed, &heavy, now_ms.saturating_sub(limits.age_ms_max));
+            Arc::make_mut(retained).add(removed, &heavy, now_ms.saturating_sub(limits.age_ms_max), retained_bytes_max);
         } else {
             // These events have expired, and the retained ones are older.
             self.retained = None;

@@ -32,7 +32,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 pub const AGE_MAX_MS: u64 = 7 * DAY_MS;
 /// How long an entry keeps the content of a Secret.
 const SECRET_AGE_MAX_MS: u64 = DAY_MS;
-/// The size of all entries together.
+/// The size of all entries together. It is less if a master has little memory.
 pub const BYTES_MAX: u64 = 64 << 20;
 /// The most entries of one object, besides its [first](Entry::is_first).
 pub const ENTRIES_PER_OBJECT_MAX: usize = 100;
@@ -172,9 +172,9 @@ impl Journal {
     }
 
     /// Drops the oldest entries beyond the limits, and old contents of Secrets.
-    pub(crate) fn trim(&mut self, now_ms: u64, writes: &mut Vec<Write>) -> Result<(), Error> {
+    pub(crate) fn trim(&mut self, now_ms: u64, bytes_max: u64, writes: &mut Vec<Write>) -> Result<(), Error> {
         while let Some((revision, oldest)) = self.entries.get_min()
-            && (self.bytes > BYTES_MAX || now_ms.saturating_sub(oldest.at_ms) > AGE_MAX_MS)
+            && (self.bytes > bytes_max || now_ms.saturating_sub(oldest.at_ms) > AGE_MAX_MS)
         {
             self.trimmed = *revision;
             self.remove(self.trimmed, writes);

@@ -15,7 +15,7 @@
 /// 2. Release 0.3.0: [`NETWORK_POLICIES`], [`FLOATING_ADDRESSES`], [`POD_ENCRYPTION`] and [`JOURNAL`].
 /// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`],
 ///    [`REPLICATED_VOLUMES`] and [`ACCESS_RECORDS`].
-/// 4. Release 0.5.0: [`BACKUP_RUNS`], [`CHECKED_RESTORES`] and [`SITE_SUCCESSION`].
+/// 4. Release 0.5.0: [`BACKUP_RUNS`], [`CHECKED_RESTORES`], [`UNSUPPORTED_COLUMNS`], [`JOURNAL_BUDGET`] and [`SITE_SUCCESSION`].
 pub const LEVEL: u32 = 4;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -59,6 +59,12 @@ pub const CHECKED_RESTORES: u32 = 4;
 /// The level from which a cluster withdraws in favor of its successor, or only reads another cluster's store. Older leaders
 /// would announce its addresses again, and write to that store.
 pub const SITE_SUCCESSION: u32 = 4;
+
+/// The level from which a CRD may have a printed column with an unsupported path. Older masters would not serve its kind.
+pub const UNSUPPORTED_COLUMNS: u32 = 4;
+
+/// The level from which the journal's size follows the smallest master's memory. Older masters would keep more entries.
+pub const JOURNAL_BUDGET: u32 = 4;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

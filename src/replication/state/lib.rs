@@ -4,6 +4,7 @@
 //! applies the same log holds the same state, byte for byte. [`State::digest`] shows whether it does.
 
 pub mod command;
+mod consumers;
 mod digest;
 pub mod error;
 mod event;
@@ -30,6 +31,7 @@ mod index_tests;
 mod tests;
 
 pub use command::{Change, Command, Committed, Origin, Precondition, Refusal, RequestId, Token, Transaction};
+pub use consumers::{Consumer, Consumption};
 pub use error::Error;
 pub use event::{Event, EventKind};
 pub use history::HistoryLimits;
@@ -37,3 +39,4 @@ pub use index::Term;
 pub use rows::{Row, Table, Write};
 pub use state::{Applied, State, Tenure};
 pub use stored::{Revision, Stored};
+pub use view_cache::limit_view_cache;

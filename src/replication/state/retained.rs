@@ -14,9 +14,6 @@ use objects::Resource;
 
 use crate::{Event, Revision};
 
-/// The most that is retained, as [`Event::weight`] counts.
-pub(crate) const BYTES_MAX: u64 = 16 << 20;
-
 /// Events of one resource, with their total weight.
 #[derive(Clone, Default)]
 pub(crate) struct Events {
@@ -78,8 +75,8 @@ impl Retained {
     }
 
     /// Takes the events of one compaction, oldest first, except those of `heavy` resources. Events from before
-    /// `oldest_ms` expire; beyond [`BYTES_MAX`], the largest resources lose theirs.
-    pub fn add(&mut self, compacted: Vec<Arc<Event>>, heavy: &[Resource], oldest_ms: u64) {
+    /// `oldest_ms` expire; beyond `bytes_max`, the largest resources lose theirs.
+    pub fn add(&mut self, compacted: Vec<Arc<Event>>, heavy: &[Resource], oldest_ms: u64, bytes_max: u64) {
         self.compactions.extend(compacted.last().map(|event| (event.revision(), event.at_ms)));
         for event in compacted {
             let resource = event.key().resource.clone();
@@ -90,7 +87,7 @@ impl Retained {
             }
         }
         self.expire(oldest_ms);
-        while self.events.values().map(Events::weight).sum::<u64>() > BYTES_MAX
+        while self.events.values().map(Events::weight).sum::<u64>() > bytes_max
             && let Some((resource, events)) = self.events.iter().max_by_key(|(_, events)| events.weight)
             && let Some((newest, _)) = events.by_revision.get_max()
         {

@@ -6,10 +6,16 @@ use std::collections::BTreeMap;
 use imbl::OrdMap;
 use objects::{Key, Object, Resource};
 
+use crate::consumers::Consumers;
 use crate::{Change, State, Stored};
 
 /// Overhead of an object beside its content: its row, its names and its place in memory.
 pub(crate) const PLACE_BYTES: u64 = 256;
+
+/// How many labels and finalizers [`PLACE_BYTES`] covers.
+const ENTRIES_INCLUDED: usize = 16;
+/// Overhead of each further one. A short label takes five times its JSON in memory, with its index entry.
+const ENTRY_BYTES: u64 = 32;
 
 /// Sizes of the present objects.
 #[derive(Clone, Default)]
@@ -17,6 +23,7 @@ pub(crate) struct Sizes {
     all: u64,
     /// Bytes and number of objects.
     by_resource: OrdMap<Resource, (u64, usize)>,
+    pub consumers: Consumers,
 }
 
 impl Sizes {
@@ -24,6 +31,7 @@ impl Sizes {
     pub fn add(&mut self, stored: &Stored) {
         let bytes = size(&stored.object);
         self.all += bytes;
+        self.consumers.add(stored, bytes);
         let (total, count) = self.by_resource.entry(stored.key.resource.clone()).or_default();
         *total += bytes;
         *count += 1;
@@ -33,6 +41,7 @@ impl Sizes {
     pub fn subtract(&mut self, stored: &Stored) {
         let (bytes, resource) = (size(&stored.object), &stored.key.resource);
         self.all -= bytes;
+        self.consumers.subtract(stored, bytes);
         if let Some((left, count)) = self.by_resource.get_mut(resource) {
             *left -= bytes;
             *count -= 1;
@@ -71,7 +80,8 @@ impl State {
 
 /// Size of an object.
 fn size(object: &Object) -> u64 {
-    object.bytes().len() as u64 + PLACE_BYTES
+    let entries = (object.meta.labels.len() + object.meta.finalizers.len()).saturating_sub(ENTRIES_INCLUDED);
+    object.bytes().len() as u64 + PLACE_BYTES + entries as u64 * ENTRY_BYTES
 }
 
 /// Size of the object after a change.

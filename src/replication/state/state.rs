@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use objects::records::level as records_of_level;
+use objects::records::memory::{self, Retention};
 use objects::{Key, Resource, Sealer, sealing};
 use ring::digest;
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,8 @@ pub struct State {
     chain: [u8; 32],
     /// The level in the cluster's record; 0 without one.
     level: u32,
+    /// The limits in the record of the masters' memory, which is never deleted.
+    retention: Retention,
     /// Opens sealed objects on this master. Not replicated, and no rule of `apply` depends on it.
     sealer: Option<Arc<dyn Sealer>>,
 }
@@ -106,6 +109,7 @@ impl State {
             tenure,
             chain,
             level,
+            retention,
             sealer,
         } = self;
         Self {
@@ -121,6 +125,7 @@ impl State {
             tenure: *tenure,
             chain: *chain,
             level: *level,
+            retention: *retention,
             sealer: sealer.clone(),
         }
     }
@@ -128,6 +133,13 @@ impl State {
     /// A [reader's copy](Self::reader_copy) that has all rows, and so the same digest.
     pub fn complete_copy(&self) -> Self {
         Self { requests: self.requests.clone(), ..self.reader_copy() }
+    }
+
+    /// A copy for listing objects, which keeps neither the history nor the journal in memory.
+    pub fn objects_only(&self) -> Self {
+        let mut history = History::default();
+        history.compacted = self.revision;
+        Self { history, journal: Journal::default(), ..self.reader_copy() }
     }
 
     /// Seals and opens objects; `None` where nothing is sealed.
@@ -179,6 +191,10 @@ impl State {
         self.objects.get(key)
     }
 
+    pub(crate) fn sizes(&self) -> &Sizes {
+        &self.sizes
+    }
+
     pub(crate) fn index(&self) -> &Index {
         &self.index
     }
@@ -227,7 +243,7 @@ impl State {
         self.objects.is_empty()
     }
 
-    /// Size of all objects: the bytes of their content as stored, and 256 for the overhead of each. History has bounds
+    /// Size of all objects: the bytes of their content as stored, and at least 256 of overhead each. History has bounds
     /// of its own ([`HistoryLimits`]) and is not counted, so a deletion frees its room at once.
     pub fn bytes(&self) -> u64 {
         self.sizes.all()
@@ -287,6 +303,23 @@ impl State {
         self.requests.time_ms().max(self.history.time_ms())
     }
 
+    /// `limits`, lowered to what fits in the smallest master's memory with room to grow between compactions.
+    pub fn history_limits(&self, limits: HistoryLimits) -> HistoryLimits {
+        HistoryLimits { bytes_max: limits.bytes_max.min(self.retention.history_bytes / 4 * 3), ..limits }
+    }
+
+    /// Whether the history exceeds its share of the smallest master's memory.
+    pub fn is_compaction_urgent(&self) -> bool {
+        self.history.weight() > self.retention.history_bytes
+    }
+
+    fn journal_bytes_max(&self) -> u64 {
+        if self.level < crate::level::JOURNAL_BUDGET {
+            return journal::BYTES_MAX;
+        }
+        self.retention.journal_bytes.min(journal::BYTES_MAX)
+    }
+
     /// The newest revision beyond `limits`: what to put into [`Command::Compact`].
     pub fn compaction_due(&self, now_ms: u64, limits: HistoryLimits) -> Option<Revision> {
         self.history.due(now_ms, limits)
@@ -320,7 +353,7 @@ impl State {
                     applied.answers.push(answer);
                 }
                 if let Some(last) = transactions.last() {
-                    self.journal.trim(last.at_ms, &mut applied.writes)?;
+                    self.journal.trim(last.at_ms, self.journal_bytes_max(), &mut applied.writes)?;
                 }
             }
             Command::Lead { master, incarnation } => {
@@ -336,7 +369,7 @@ impl State {
                     applied.writes.push(Write::Put(row?));
                 }
                 self.journal.compact(until);
-                applied.writes.extend(self.history.compact(until));
+                applied.writes.extend(self.history.compact(until, self.history_limits(HistoryLimits::default())));
             }
         }
         applied.writes.extend(self.journal.trimmed_row(trimmed).transpose()?.map(Write::Put));
@@ -515,10 +548,13 @@ impl State {
         }
     }
 
-    /// Acts upon an object that is a record for the state itself: a data key goes to the sealer, the level is noted.
+    /// Acts upon an object that is a record for the state itself: a data key goes to the sealer, level and limits are noted.
     fn learn(&mut self, stored: &Stored) -> Result<(), Error> {
         if let (Some(sealer), Some(number)) = (&self.sealer, sealing::number_of(&stored.key)) {
             sealer.learn(number, &stored.object);
+        }
+        if memory::is_record(&stored.key) {
+            self.retention = memory::read_record(&stored.object).unwrap_or_default().retention;
         }
         if records_of_level::is_record(&stored.key) {
             let damaged = |error: objects::Error| Error::Damaged { what: "the level", reason: error.to_string() };

@@ -272,6 +272,8 @@ fn tracked_size_equals_a_recount() {
             let applied = apply(&mut state, index, vec![transaction(index.into(), vec![], changes)]);
             assert_eq!(state.bytes(), if applied.answers[0].is_ok() { after } else { before }, "seed {seed}");
             assert_eq!(state.bytes(), recount(&state), "seed {seed}");
+            assert_eq!(state.consumers().map(|(_, used)| used.bytes).sum::<u64>(), state.bytes(), "seed {seed}");
+            assert_eq!(state.bytes_in("d"), state.bytes(), "seed {seed}");
         }
         assert_eq!(state.bytes_by_resource().map(|(_, bytes)| bytes).sum::<u64>(), state.bytes(), "seed {seed}");
         assert_eq!(reloaded(&state).bytes(), state.bytes(), "seed {seed}");
@@ -279,6 +281,7 @@ fn tracked_size_equals_a_recount() {
         let all = all.map(|stored| Change::Delete { key: stored.key.clone() }).collect();
         apply(&mut state, 201, vec![transaction(201, vec![], all)]);
         assert_eq!((state.bytes(), state.bytes_by_resource().count()), (0, 0), "seed {seed}");
+        assert_eq!(state.consumers().count(), 0, "seed {seed}");
     }
 }
 
@@ -388,4 +391,14 @@ fn command_of_a_newer_cluster_level_fails_to_decode_with_an_upgrade_hint() {
     assert_ne!(next, Command::lead(level::LEVEL, 1, 2));
     let error = Command::decode(&next.encode().expect("it encodes")).expect_err("it is not known").to_string();
     assert!(error.contains("upgrade this master first"), "{error}");
+}
+
+#[test]
+fn many_labels_count_for_more_than_their_bytes() {
+    for (labels, overhead) in [(16, PLACE_BYTES), (116, PLACE_BYTES + 3200)] {
+        let mut labeled = Object::clone(&object("a", ""));
+        labeled.meta.labels = vec![("key".into(), "value".into()); labels];
+        let expected = labeled.bytes().len() as u64 + overhead;
+        assert_eq!(State::default().bytes_after(&[Change::Put { key: key("a"), object: Arc::new(labeled) }]), expected);
+    }
 }

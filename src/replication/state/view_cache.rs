@@ -9,26 +9,32 @@ type View = dyn Any + Send + Sync;
 /// How many typed views the process caches. A typed Pod takes ten times the memory of its JSON.
 const RECENT_MAX: usize = 1024;
 
-/// Most bytes of JSON that the cached typed views were decoded from.
+/// Most bytes of JSON that the cached typed views were decoded from, unless [`limit_view_cache`] sets another limit.
 const RECENT_BYTES_MAX: usize = 16 << 20;
 
 static RECENT: Mutex<Recent> = Mutex::new(Recent::new());
+
+/// Limits the cached typed views of this process to those of so many bytes of JSON.
+pub fn limit_view_cache(bytes_max: usize) {
+    RECENT.lock().unwrap_or_else(PoisonError::into_inner).bytes_max = bytes_max;
+}
 
 /// The typed views that were decoded last, oldest first, each with the size of its JSON.
 struct Recent {
     views: VecDeque<(Arc<View>, usize)>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl Recent {
     const fn new() -> Self {
-        Self { views: VecDeque::new(), bytes: 0 }
+        Self { views: VecDeque::new(), bytes: 0, bytes_max: RECENT_BYTES_MAX }
     }
 
     /// Adds a view and returns those that it evicts.
     fn push(&mut self, view: Arc<View>, bytes: usize) -> Vec<Arc<View>> {
         let mut evicted = Vec::new();
-        while (self.views.len() >= RECENT_MAX || self.bytes + bytes > RECENT_BYTES_MAX)
+        while (self.views.len() >= RECENT_MAX || self.bytes + bytes > self.bytes_max)
             && let Some((oldest, freed)) = self.views.pop_front()
         {
             self.bytes -= freed;

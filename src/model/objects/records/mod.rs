@@ -3,5 +3,6 @@
 pub mod api_address;
 pub mod authorities;
 pub mod level;
+pub mod memory;
 pub mod removed_masters;
 pub mod saved_keys;

@@ -318,3 +318,23 @@ fn secret_content_is_dropped_after_a_day_or_with_its_key() {
     world.write(agent(), Vec::new());
     assert_eq!(contents(&world), [false, false]);
 }
+
+#[test]
+fn journal_follows_the_memory_budget_from_its_level_on_and_after_a_restart() {
+    use objects::records::memory::{self, ClusterMemory, Retention};
+
+    for (level, kept) in [(crate::level::JOURNAL_BUDGET - 1, 10), (crate::level::JOURNAL_BUDGET, 5)] {
+        let mut world = World::at_level(level);
+        let create = |number: u32| vec![put("configmaps", &format!("c{number}"), json!({}))];
+        world.write(editor("ann"), create(0));
+        let retention = Retention { journal_bytes: 5 * world.state.journal().bytes(), ..Retention::default() };
+        let budget = ClusterMemory { retention, ..ClusterMemory::default() };
+        let object = Arc::new(memory::record(&budget, "u", jiff::Timestamp::UNIX_EPOCH).unwrap());
+        world.write(agent(), vec![Change::Put { key: memory::record_key(), object }]);
+        world.restart();
+        for number in 1..10 {
+            world.write(editor("ann"), create(number));
+        }
+        assert_eq!(world.lines().len(), kept);
+    }
+}
