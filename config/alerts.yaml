@@ -57,7 +57,7 @@ groups:
   - alert: BarqueMasterRepaired
     expr: barque_recent_repairs > 0
     labels: {severity: warning, finding: master-repaired}
-    annotations: {summary: "Master {{ $labels.instance }} had damaged data and was repaired. Check its disk and memory."}
+    annotations: {summary: "Master {{ $labels.instance }} had damaged or lost files and was repaired. Run `barque status`."}
   - alert: BarqueCloneRefused
     expr: max by (job) (barque_raft_members_cloned) > 0
     labels: {severity: warning, finding: clone-refused}
@@ -98,7 +98,12 @@ groups:
     expr: max by (job) (apiserver_storage_size_bytes / barque_storage_limit_bytes) >= 0.8
     for: 5m
     labels: {severity: warning, finding: state-size}
-    annotations: {summary: "{{ $labels.job }} is near its size limit. Delete objects, or raise stateMibMax."}
+    annotations: {summary: "{{ $labels.job }} is near its size limit. Delete objects, or add memory to the masters."}
+  - alert: BarqueMemoryTooSmall
+    expr: max by (job) (barque_storage_limit_bytes / barque_storage_capacity_bytes) > 1
+    for: 5m
+    labels: {severity: warning, finding: memory-too-small}
+    annotations: {summary: "{{ $labels.job }} accepts more objects than its smallest master can hold. Run barque status."}
 
 - name: barque-certificates
   rules:

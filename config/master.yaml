@@ -61,9 +61,9 @@ timers:
   # Timeout for joining at the first start. When it expires, the master exits and reports the error for each address.
   joinMs: 30000
 
-# Limit on the total size of all objects, in MiB. At the limit, creating objects fails until others are deleted. Each master
-# needs about four times this amount of memory, so lower it on small machines. Use the same value on all masters.
-stateMibMax: 2048
+# Limit on the total size of all objects, in MiB. At the limit, creating objects fails until others are deleted. By default
+# it is what fits in the smallest master's memory: see docs/requirements.md. Use the same value on all masters.
+# stateMibMax: 512
 
 # Each master backs up the cluster state to `dir`. See docs/state-backups.md for how to restore a backup.
 backups:

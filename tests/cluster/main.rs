@@ -4,6 +4,9 @@ mod agreement;
 #[cfg(test)]
 mod backup_store;
 mod campaigns;
+#[cfg(test)]
+mod clock_jumps;
+mod clones;
 mod deployed;
 mod deployment;
 mod disk;
@@ -11,7 +14,11 @@ mod fixture;
 mod hollow;
 mod hung_disk;
 mod keys;
+mod lost_files;
+mod memory;
 mod mistakes;
+mod node_clocks;
+mod node_site;
 mod operations;
 mod program;
 mod quorum;

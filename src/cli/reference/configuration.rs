@@ -53,7 +53,6 @@ pub fn page() -> String {
     let master = json!({
         "podRange": Network::DEFAULT.pods.to_string(),
         "serviceRange": Network::DEFAULT.services.to_string(),
-        "stateMibMax": master::STATE_BYTES_MAX >> 20,
         "backups": {"keptHourly": retention.hourly, "keptDaily": retention.daily, "keptWeekly": retention.weekly},
     });
     let (master, node) = (table::<MasterFile>(&master), table::<NodeFile>(&crate::daemons::node::defaults()));

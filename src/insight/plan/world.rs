@@ -19,7 +19,7 @@ use crate::agents::Agents;
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(40);
 /// How many changes it may make: each stays in the copy's history.
 const CHANGES_MAX: u64 = 100_000;
-/// By how much the copy and its history may grow.
+/// By how much the copy and its history may grow, on a master with enough memory.
 const GROWTH_MAX: u64 = 128 << 20;
 
 /// What a simulation starts from.
@@ -34,6 +34,15 @@ pub struct Basis<'a> {
     pub seal: Arc<Seal>,
     /// The names of the voting masters, which are also those of the nodes on their machines.
     pub voters: Vec<String>,
+    /// The size of the state that fits in a master's memory.
+    pub capacity_bytes: u64,
+}
+
+impl Basis<'_> {
+    /// By how much the copy and its history may grow.
+    fn growth_max(&self) -> u64 {
+        GROWTH_MAX.min(self.capacity_bytes / 2)
+    }
 }
 
 /// Reads everything, and asks no scheduler.
@@ -71,7 +80,7 @@ pub(crate) struct World<'a> {
 
 impl<'a> World<'a> {
     pub fn new(basis: &'a Basis<'a>) -> Result<Self, Status> {
-        let (store, fenced) = store::sandbox(basis.state, 2 * GROWTH_MAX).map_err(Status::internal)?;
+        let (store, fenced) = store::sandbox(basis.state, 2 * basis.growth_max()).map_err(Status::internal)?;
         let api = basis.sandboxes.open(store);
         Ok(Self {
             basis,
@@ -106,7 +115,7 @@ impl<'a> World<'a> {
         let (state, size) = (self.state(), |state: &State| state.bytes() + state.history_size().1);
         self.is_cut_short |= self.began.elapsed() > TIME_MAX
             || state.revision().0 - self.basis.state.revision().0 > CHANGES_MAX
-            || size(&state) > size(self.basis.state) + GROWTH_MAX;
+            || size(&state) > size(self.basis.state) + self.basis.growth_max();
         self.is_cut_short
     }
 

@@ -34,6 +34,7 @@ pub use folder::FORMAT;
 pub use owner::Owner;
 pub use paced::PacedFile;
 pub use rocks::copy::copy;
+pub use rocks::limit_write_buffers;
 pub use rocks::replace::{complete as complete_replacement, replace};
 pub use scrub::Page;
 pub use storage::{CompactionSpace, Storage};

@@ -62,7 +62,7 @@ pub async fn found_or_join(options: &Options, secret: Option<&str>) -> Result<(R
             let request = json!({
                 "role": "master", "name": options.name, "id": attempt.id, "secret": attempt.secret,
                 "peer": options.peers.advertise, "api": format!("https://{}", options.api.advertise),
-                "level": state::level::known(),
+                "level": state::level::known(), "stateBytesMax": options.budget.state_limit(options.state_bytes_max),
             });
             let endpoints = client::Endpoints::parse(&join.masters.join(","))?;
             let answer = client::join(&endpoints, &join.token, &request, join.deadline).await;

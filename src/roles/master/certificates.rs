@@ -189,6 +189,7 @@ mod tests {
         let port = |port: u16| Port { listen: ([127, 0, 0, 1], port).into(), advertise: format!("10.0.0.1:{port}") };
         Options {
             dashboard: None,
+            config_file: None,
             name: "m1".into(),
             dir: "/nowhere".into(),
             api: port(1),
@@ -200,7 +201,8 @@ mod tests {
             timers: Timers::default(),
             snapshot_every: 1,
             node_grace: Duration::from_secs(1),
-            state_bytes_max: 1,
+            state_bytes_max: None,
+            budget: crate::memory::Budget::of(1 << 30),
             audit: audit::Options::in_folder("/nowhere".as_ref()),
             backups: crate::backups::Options::default(),
         }

@@ -130,8 +130,12 @@ struct NodeStatus(Value);
 
 impl NodeStatus {
     fn of(node: &Stored) -> Self {
-        let status = node.to_value().map(|mut node| node["status"].take()).unwrap_or_default();
+        let mut object = node.to_value().unwrap_or_default();
+        let status = object["status"].take();
         let mut shown = json!({"name": &*node.key.name, "ready": conditions::is_true(&status, "Ready")});
+        if let Some(address) = object["metadata"]["annotations"][objects::node_claims::REFUSED_CLONE].as_str() {
+            shown["refused_clone"] = json!(address);
+        }
         if let Some(unknown) = conditions::find(&status, "UnknownPods") {
             shown["unknown_pods"] = unknown["message"].clone();
         }
@@ -155,6 +159,9 @@ impl Cluster for Serving {
             reasons.push("this master is stopping".to_owned());
         }
         reasons.extend(self.consensus.disk_stall().map(describe_stall));
+        if !self.consensus.has_state() {
+            reasons.push("this master has not received the state yet: the leader must reach its peer port".to_owned());
+        }
         if !self.leader_known() {
             reasons.push(match self.consensus.status().outdated_address {
                 Some(reason) => format!("this master has moved: {reason}"),
@@ -172,6 +179,10 @@ impl Cluster for Serving {
         }
         let leads = matches!(*self.consensus.leadership().borrow(), Leadership::Leader { .. });
         Readiness { ready: reasons.is_empty(), reasons, leads }
+    }
+
+    fn has_state(&self) -> bool {
+        self.consensus.has_state()
     }
 
     fn malfunction(&self) -> Option<String> {
@@ -199,6 +210,8 @@ impl Cluster for Serving {
         shown["chain"] = json!(state.chain().iter().map(|byte| format!("{byte:02x}")).collect::<String>());
         shown["objects"] = json!(state.len());
         shown["size"] = json!({"bytes": state.bytes(), "bytes_max": self.store.bytes_max()});
+        shown["largest_consumer"] = json!(crate::health::LargestConsumer::of(&state, self.store.bytes_max()));
+        shown["memory"] = json!(self.monitor.memory());
         let (free, size) = self.disk.seen();
         shown["disk"] = json!({"free": free, "size": size, "holds_state": self.store.has_disk_pressure()});
         shown["disk"]["compaction"] = json!(self.disk.compaction());
@@ -278,6 +291,7 @@ impl Cluster for Serving {
             staleness: self.staleness(),
             seal: Arc::clone(&self.seal),
             voters: voters.collect(),
+            capacity_bytes: self.monitor.memory().capacity_bytes,
             judge: self.judge.clone(),
             usage: Arc::clone(&self.usage),
         };
@@ -350,6 +364,7 @@ impl Cluster for Serving {
         self.consensus.metrics()
             + &state_size::metrics(&self.store)
             + &self.disk.metrics()
+            + &self.monitor.memory().metrics()
             + &health
             + &store
             + &volumes

@@ -31,6 +31,8 @@ pub(crate) struct Master {
     pub staleness: Option<String>,
     pub seal: Arc<Seal>,
     pub voters: Vec<String>,
+    /// The size of the state that fits in a master's memory.
+    pub capacity_bytes: u64,
     pub judge: SharedJudge,
     pub usage: SharedHistory,
 }
@@ -44,7 +46,7 @@ pub(crate) async fn answer(store: &Store, request: InsightRequest, master: Maste
 
 fn compute(
     request: &InsightRequest,
-    Master { staleness, seal, voters, judge, usage }: Master,
+    Master { staleness, seal, voters, capacity_bytes, judge, usage }: Master,
     samples: Samples,
 ) -> Result<String, Status> {
     let (state, caller, judge) = (&request.state, Caller(request), judge.at(&request.state));
@@ -54,7 +56,7 @@ fn compute(
         Topic::History(body) => in_json(body, |query| explain::history::history(&view, query)),
         Topic::Undelete(body) => in_json(body, |wanted| explain::undelete::restoration(&view, wanted)),
         Topic::Plan(body, sandboxes) => {
-            let basis = Basis { state, sandboxes: &**sandboxes, access: &caller, seal, voters };
+            let basis = Basis { state, sandboxes: &**sandboxes, access: &caller, seal, voters, capacity_bytes };
             in_json(body, |change| plan::plan(&basis, change))
         }
         Topic::Page(query) => {

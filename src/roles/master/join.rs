@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::cluster::Serving;
-use crate::level;
+use crate::{level, memory};
 use token::{check, unauthorized, use_up};
 
 /// Shortest secret of a joining master, in characters; this release sends 32.
@@ -52,6 +52,9 @@ struct Request {
     /// Masters: the newest level of the cluster that it knows.
     #[serde(default)]
     level: u32,
+    /// Masters: the size of the state that it has room for.
+    #[serde(default)]
+    state_bytes_max: Option<u64>,
 }
 
 /// Answers a join request.
@@ -148,6 +151,7 @@ impl Request {
             }
             JoinRole::Master => {
                 level::check_joining(&serving.store.current(), self.level)?;
+                memory::check_joining(&serving.store.current(), self.state_bytes_max)?;
                 Ok(json!({"cluster": serving.id, "id": self.id}))
             }
         }

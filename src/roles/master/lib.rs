@@ -20,6 +20,7 @@ mod join;
 mod judge;
 mod key_replacement;
 mod level;
+pub mod memory;
 mod network;
 mod new_data;
 mod quorum;
@@ -71,7 +72,6 @@ pub use state::level::{
     CHECKED_RESTORES as CHECKED_RESTORES_LEVEL, DIGESTS as REPAIR_LEVEL, NETWORK_POLICIES as NETWORK_POLICIES_LEVEL,
     known as known_level,
 };
-pub use store::STATE_BYTES_MAX;
 pub use web::Pages as DashboardPages;
 
 /// Longest transfer of leadership when a leader stops; beyond it an election is quicker.
@@ -108,6 +108,8 @@ pub struct Options {
     pub name: String,
     /// Data folder, used by this master only.
     pub dir: PathBuf,
+    /// The file that these settings are from. A data folder that is deleted together with it is not written again.
+    pub config_file: Option<PathBuf>,
     /// The API port.
     pub api: Port,
     /// The port for other masters.
@@ -127,8 +129,10 @@ pub struct Options {
     /// Time without a heartbeat after which a node is NotReady.
     pub node_grace: Duration,
     /// Size limit of the state in bytes, as [`state::State::bytes`] counts it: beyond it, writes that make the state
-    /// grow are refused. [`STATE_BYTES_MAX`] by default; the same on all masters.
-    pub state_bytes_max: u64,
+    /// grow are refused. By default it follows the memory of the smallest master.
+    pub state_bytes_max: Option<u64>,
+    /// The shares of this master's memory.
+    pub budget: memory::Budget,
     /// When backups are made, and where they go.
     pub backups: backups::Options,
     /// Audit log: which requests are recorded, and where.
@@ -152,7 +156,7 @@ impl Default for Overrides {
     }
 }
 
-/// Runs a master until `stopping`; `up` is sent its record once it is ready, or has begun a repair.
+/// Runs a master until `stopping`; `up` is sent its record once its API port is open, or it has begun a repair.
 ///
 /// # Errors
 /// [`Error`] when it cannot start, or when its log or its API server fails.
@@ -171,9 +175,13 @@ pub fn run_with(
     stopping: Stopping,
 ) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
+        database::limit_write_buffers(options.budget.write_buffers);
+        state::limit_view_cache(options.budget.views);
         let mut up = Some(up);
-        while let Err(error) = Box::pin(serve(&options, overrides, &mut up, &stopping)).await {
-            Box::pin(repair::run(&options, error, &mut up, &stopping)).await?;
+        loop {
+            if let Err(error) = Box::pin(serve(&options, overrides, &mut up, &stopping)).await {
+                Box::pin(repair::run(&options, error, &mut up, &stopping)).await?;
+            }
             if stopping.is_stopping() {
                 break;
             }
@@ -182,15 +190,15 @@ pub fn run_with(
     })
 }
 
-/// Starts the master, and runs it until it is `stopping` or fails.
+/// Starts the master, and runs it until it is `stopping`, fails, or has written its database again and must start anew.
 async fn serve(
     options: &Options,
     overrides: Overrides,
     up: &mut Option<oneshot::Sender<Record>>,
     stopping: &Stopping,
 ) -> Result<(), Error> {
-    let mut api_listener = bind("API", options.api.listen).await?;
-    let peers_listener = bind("peers", options.peers.listen).await?;
+    let mut api_listener = bind("API", "the key `api.listen`", options.api.listen).await?;
+    let peers_listener = bind("peers", "the key `peers.listen`", options.peers.listen).await?;
     if !options.dir.join(record::FILE).exists() {
         folder::check_unused(&options.dir)?;
     }
@@ -241,7 +249,11 @@ async fn serve(
             listener: Box::new(TlsListener::new(peers_listener, certificates.peer_server.clone())),
             dialer: Arc::new(TlsDialer(certificates.peer_client.clone())),
             timers: options.timers.clone(),
-            limits: Limits { snapshot_every: options.snapshot_every, ..Limits::default() },
+            limits: Limits {
+                snapshot_every: options.snapshot_every,
+                tail_bytes: options.budget.log_tail,
+                ..Limits::default()
+            },
             incarnation: base::random::u128(),
             sealer: Some(data_keys.clone()),
             announced: Arc::new(move |message| hearing.hear(message)),
@@ -254,28 +266,39 @@ async fn serve(
         Arc::clone(&liveness),
     )
     .await?;
-    if let Err(error) = begin(&options.dir, &mut record, &consensus).await {
-        // Its threads use the data folder, and the process is about to end.
-        consensus.shutdown().await;
-        return Err(error);
-    }
+    let begun = begin(&options.dir, &mut record, &consensus).await;
+    let keeper = match begun.and_then(|()| repair::Keeper::new(options, &record, &authorities)) {
+        Ok(keeper) => keeper,
+        Err(error) => {
+            // Its threads use the data folder, and the process is about to end.
+            consensus.shutdown().await;
+            return Err(error);
+        }
+    };
     let was_repaired = consensus.is_refilling();
     if was_repaired {
         // Clients are refused, and turn to other masters. The process has started, however long the refill takes.
         drop(api_listener);
         drop(up.take().map(|up| up.send(record.clone())));
         let refilled = tokio::select! {
-            () = consensus.refilled() => bind("API", options.api.listen).await.map(Some),
+            () = consensus.refilled() => bind("API", "the key `api.listen`", options.api.listen).await.map(Some),
             () = stopping.stopped() => Ok(None),
             outcome = ended(&options.dir, &consensus, &mut failed) => outcome.map(|()| None),
+            error = keeper.watch() => Err(error),
         };
         let Ok(Some(listener)) = refilled else {
-            consensus.shutdown().await;
-            return refilled.map(drop);
+            return shut_down(&options.dir, &consensus, &keeper, refilled.map(drop), stopping).await;
         };
         api_listener = listener;
     }
-    let store = Store::new(replica, (overrides.proposer)(consensus.clone())).limited_to(options.state_bytes_max);
+    let store = Store::new(replica, (overrides.proposer)(consensus.clone()));
+    let memory = memory::Reporter::new(
+        &options.name,
+        options.budget,
+        options.state_bytes_max,
+        store.clone(),
+        Arc::clone(&consensus),
+    );
     let observed = Arc::new(controllers::ControllerStatus::default());
     let disk = disk::Disk::of(&data);
     let backups = backups::Backups::new(
@@ -295,12 +318,13 @@ async fn serve(
         foreign: None,
     });
     let monitor = health::Monitor::new(
-        &options.dir,
+        Arc::clone(&keeper),
         &options.name,
         options.backups.clone(),
         store.clone(),
         Arc::clone(&authority),
         certificates.clone(),
+        Arc::clone(&memory),
     );
     let holder = api_address::Holder::new(
         &record.cluster,
@@ -326,7 +350,12 @@ async fn serve(
     let leading = stopping.child();
     let api = base::Shutdown::new();
     let service_ranges = vec![options.network.services];
-    let api_options = apiserver::Options { audit: Some(log), service_ranges, ..apiserver::Options::default() };
+    let api_options = apiserver::Options {
+        audit: Some(log),
+        in_flight_bytes_max: options.budget.in_flight,
+        service_ranges,
+        ..apiserver::Options::default()
+    };
     let cluster = Arc::clone(&serving) as Arc<dyn apiserver::Cluster>;
     let registry = apiserver::new_registry(&api_options, store.clone(), Arc::clone(&cluster));
     let tenure = base::task::spawn(
@@ -365,6 +394,7 @@ async fn serve(
     let monitoring = base::task::spawn("health", monitor.run(Arc::clone(&consensus), stopping.clone()));
     let sampling =
         base::task::spawn("usage", usage::record(Arc::clone(&serving.usage), store.clone(), stopping.clone()));
+    let budgeting = base::task::spawn("memory", memory.run(stopping.clone()));
     let state_size = base::task::spawn("state-size", state_size::watch(store.clone(), stopping.clone()));
     let room = base::task::spawn(
         "disk",
@@ -383,13 +413,14 @@ async fn serve(
         (abort.stopping(), apiserver::serve(api_options, api_listener, tls, registry, cluster, api.stopping()));
     let served = base::task::spawn("api", async move { aborted.unless(server).await.unwrap_or(Ok(())) });
     let served = served.join().shared();
-    let (id, cluster) = (record.id, &record.cluster);
-    info!(master = %options.name, id, api = %options.api.advertise, %cluster, "master is ready");
     // The receiver may have been dropped.
-    drop(up.take().map(|up| up.send(record)));
+    drop(up.take().map(|up| up.send(record.clone())));
 
     let outcome = tokio::select! {
+        biased;
+        never = log_readiness(options, &record, &consensus) => match never {},
         () = stopping.stopped() => Ok(()),
+        error = keeper.watch() => Err(error),
         ending = served.clone() => Err(Error::Api(format!("{ending:?}"))),
         outcome = ended(&options.dir, &consensus, &mut failed) => outcome,
     };
@@ -423,16 +454,49 @@ async fn serve(
     monitoring.abort_and_join().await;
     sampling.abort_and_join().await;
     state_size.abort_and_join().await;
+    budgeting.abort_and_join().await;
     room.abort_and_join().await;
     storing.abort_and_join().await;
     if let Some(reporting) = reporting {
         reporting.abort_and_join().await;
     }
-    if let Some(last_known) = consensus.last_known() {
-        repair::store(&dir, last_known).await;
+    shut_down(&options.dir, &consensus, &keeper, outcome, stopping).await
+}
+
+/// Logs that the master is ready once it has the state.
+async fn log_readiness(options: &Options, record: &Record, consensus: &Consensus) -> std::convert::Infallible {
+    if !consensus.has_state() {
+        info!(peers = %options.peers.advertise, "waiting for the state; the leader must reach this master's peer port");
+        consensus.state_received().await;
     }
-    consensus.shutdown().await;
-    outcome
+    let cluster = &record.cluster;
+    info!(master = %options.name, id = record.id, api = %options.api.advertise, %cluster, "master is ready");
+    std::future::pending().await
+}
+
+/// Stops consensus, and writes again the files that were lost. Returns `outcome`, unless a new database has cured it.
+async fn shut_down(
+    dir: &Path,
+    consensus: &Consensus,
+    keeper: &Arc<repair::Keeper>,
+    outcome: Result<(), Error>,
+    stopping: &Stopping,
+) -> Result<(), Error> {
+    let last_known = consensus.last_known();
+    let salvage = consensus.shutdown().await;
+    if matches!(outcome, Err(Error::Removed(_) | Error::DirectoryGone { .. })) {
+        return outcome;
+    }
+    keeper.check().await?;
+    if let Some(last_known) = last_known {
+        repair::store(&dir.into(), last_known).await;
+    }
+    let Some(salvage) = salvage else { return outcome };
+    keeper.rewrite_database(salvage, stopping).await?;
+    match outcome {
+        Err(error) if error.forbids_restart() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Waits until consensus cannot go on, and returns why. `failed` receives its fatal errors.
@@ -457,8 +521,8 @@ async fn begin(dir: &Path, record: &mut Record, consensus: &Consensus) -> Result
     Ok(())
 }
 
-async fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
-    TcpListener::bind(address).await.map_err(|source| Error::Bind { what, address, source })
+async fn bind(what: &'static str, setting: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
+    TcpListener::bind(address).await.map_err(|source| Error::Bind { what, address, setting, source })
 }
 
 /// The kubeconfig of an administrator, issued by the master whose folder this is.

@@ -42,7 +42,7 @@ fn check(store: &Store, warned: &mut u64) {
             mib_max,
             most,
             "cluster state is nearing its size limit, at which writes that grow it are rejected. Delete unused \
-             objects, or raise stateMibMax on every master"
+             objects, or give every master more memory (and raise stateMibMax if it is set)"
         );
     }
 }

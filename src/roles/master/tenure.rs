@@ -20,6 +20,9 @@ pub use crate::authorities::Published;
 /// and would share the CPU with it.
 const SCHEDULER_HEAD_START: Duration = Duration::from_secs(10);
 
+/// One Event is kept for so many bytes of the state's limit, so that Events take about an eighth of it.
+const STATE_BYTES_PER_EVENT: u64 = 8 << 10;
+
 /// What scheduler and controllers need.
 pub struct Dependencies {
     /// Whether this master leads, and in which tenure.
@@ -117,12 +120,16 @@ fn start(
     );
     options.data_keys = Some(Arc::clone(&dependencies.data_keys));
     options.signer = Some(dependencies.authority.clone());
+    let events_max = usize::try_from(dependencies.store.bytes_max() / STATE_BYTES_PER_EVENT).unwrap_or(usize::MAX);
+    options.events_max = options.events_max.min(events_max);
     options.epoch = dependencies.epoch;
     options.node_grace = dependencies.node_grace;
     options.network = dependencies.network;
-    options.master_urls = Arc::new(move || members.api_urls());
+    options.master_urls = Arc::new(move || members.serving_api_urls());
     options.status = Arc::clone(&dependencies.observed);
     options.extension_authentication = published.extension;
+    options.real_time = controllers::RealTime::resume(&store.current());
+    let timekeeping = options.real_time.clone().keep(store.clone());
     let registry = Arc::clone(&dependencies.registry);
     let running = restarting("controllers", stopping, move |stopping| {
         controllers::run(store.clone(), Arc::clone(&registry), Arc::clone(&liveness), options.clone(), stopping)
@@ -133,7 +140,7 @@ fn start(
         if tokio::time::timeout(SCHEDULER_HEAD_START, standby.planned()).await.is_err() {
             info!("scheduler is still reading the state, starting controllers");
         }
-        running.await;
+        futures::future::join(timekeeping, running).await;
     });
     group
 }

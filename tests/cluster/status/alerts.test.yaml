@@ -25,6 +25,7 @@ tests:
   - {series: 'barque_log_fsync_recent_seconds{job="barque"}', values: 0.005x120}
   - {series: 'barque_log_stall_seconds{job="barque"}', values: 0x120}
   - {series: 'apiserver_storage_size_bytes{job="barque"}', values: 10x120}
+  - {series: 'barque_storage_capacity_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_storage_limit_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_clock_seconds{job="barque"}', values: 0+60x120}
   - {series: 'barque_certificate_not_before_seconds{job="barque", certificate="authority"}', values: 0x120}
@@ -69,6 +70,7 @@ tests:
   - {series: 'barque_disk_reserve_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_log_fsync_recent_seconds{job="barque"}', values: 0.3x120}
   - {series: 'apiserver_storage_size_bytes{job="barque"}', values: 80x120}
+  - {series: 'barque_storage_capacity_bytes{job="barque"}', values: 90x120}
   - {series: 'barque_storage_limit_bytes{job="barque"}', values: 100x120}
   - {series: 'barque_clock_seconds{job="barque"}', values: 30+60x120}
   - {series: 'barque_certificate_not_before_seconds{job="barque", certificate="authority"}', values: 0x120}
@@ -107,6 +109,7 @@ tests:
     - {labels: '{alertname="BarqueDiskFilling"}', value: 1}
     - {labels: '{alertname="BarqueSlowSync"}', value: 1}
     - {labels: '{alertname="BarqueStateSize"}', value: 1}
+    - {labels: '{alertname="BarqueMemoryTooSmall"}', value: 1}
     - {labels: '{alertname="BarqueClockOffset"}', value: 1}
     - {labels: '{alertname="BarqueAuthorityExpiring"}', value: 1}
     - {labels: '{alertname="BarqueCertificateExpiring"}', value: 1}

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use master::memory::describe_capacity;
 use serde::Serialize;
 
 use super::finding::Finding;
@@ -18,6 +19,8 @@ pub struct Report {
     term: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     api_address: Option<ApiAddress>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<StateSize>,
     masters: Vec<Master>,
     nodes: Vec<Node>,
     /// The state and the claims in the backup store.
@@ -37,6 +40,13 @@ pub struct Report {
     warnings: Vec<String>,
     /// The most urgent first.
     pub findings: Vec<Finding>,
+}
+
+/// The size of all objects, and its limit.
+#[derive(Debug, Serialize)]
+struct StateSize {
+    bytes: u64,
+    bytes_max: u64,
 }
 
 /// The floating address of the API.
@@ -108,11 +118,13 @@ impl Report {
         };
         let nodes = seen.cluster.nodes.iter();
         let findings = findings::find(seen);
+        let size = &seen.cluster.size;
         Self {
             cluster: seen.cluster.cluster.clone(),
             leader: seen.leader().map(|leader| leader.name.clone()),
             term: seen.cluster.term,
             api_address: ApiAddress::of(seen),
+            state: (size.bytes_max > 0).then_some(StateSize { bytes: size.bytes, bytes_max: size.bytes_max }),
             masters: seen.masters.iter().map(row).collect(),
             nodes: nodes
                 .map(|node| Node { name: node.name.clone(), pid: pid(&node.name), ready: node.ready })
@@ -143,6 +155,9 @@ impl Report {
         let _ = writeln!(out, "\n{:<14} {:<12} {:>8}", "NODE", "READY", "PID");
         for Node { name, pid, ready } in &self.nodes {
             let _ = writeln!(out, "{name:<14} {:<12} {:>8}", if *ready { "yes" } else { "NO" }, shown(*pid));
+        }
+        if let Some(StateSize { bytes, bytes_max }) = self.state {
+            let _ = writeln!(out, "\nRoom for {}, {} MiB used", describe_capacity(bytes_max), bytes.div_ceil(1 << 20));
         }
         if let Some(failures) = self.applications_tolerate {
             let _ = writeln!(out, "\nApplications tolerate the loss of {failures} more machine(s)");
@@ -216,6 +231,7 @@ mod tests {
     fn the_table_fits_eighty_columns() {
         let text = Report::new(&observed(|views| fail(views, 3, "frozen")), |_| Some(4_000_000)).render();
         assert!(text.lines().any(|line| line == "Cluster c1"), "{text}");
+        assert!(text.contains("\nRoom for 100 MiB of objects (about 12,000 pods), 1 MiB used\n"), "{text}");
         assert!(text.lines().filter(|line| !line.starts_with('!')).all(|line| line.chars().count() <= 80), "{text}");
     }
 }

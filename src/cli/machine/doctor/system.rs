@@ -4,6 +4,8 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+use master::memory::{Budget, describe_capacity, usable_bytes};
+
 use super::args::Role;
 use super::check::Check;
 use super::check::Status::{Failure, Warning};
@@ -52,6 +54,10 @@ pub async fn check(target: &Target, units: &Units) -> Vec<Check> {
     checks.extend(wanted.map(|(role, state)| unit(*role, state, target.configured.contains(role))));
     checks.extend(target.addresses.iter().map(|ip| address(*ip, UdpSocket::bind((*ip, 0)).err().map(|it| it.kind()))));
     checks.push(memory(&probe::read("/proc/meminfo")));
+    if target.has(Role::Master) {
+        let budget = Budget::of(usable_bytes(units.pid(Role::Master)));
+        checks.push(master_memory(budget, target.master.as_ref().and_then(|file| file.state_mib_max)));
+    }
     let answer = program::run("timedatectl", &["show", "--property=NTPSynchronized", "--value"], CLOCK_DEADLINE).await;
     checks.push(clock(answer.as_deref().ok()));
     checks
@@ -138,6 +144,19 @@ fn memory(meminfo: &str) -> Check {
     Check::ok("memory", message)
 }
 
+fn master_memory(budget: Budget, state_mib_max: Option<u64>) -> Check {
+    let fits =
+        format!("A master may use {}, enough for {}", probe::size(budget.memory), describe_capacity(budget.state));
+    match state_mib_max {
+        Some(mib) if mib > budget.state >> 20 => Warning.check(
+            "memory.master",
+            format!("{fits}, but stateMibMax is {mib}."),
+            "Add memory, or remove stateMibMax from master.yaml, then:\n  systemctl restart barque-master",
+        ),
+        _ => Check::ok("memory.master", format!("{fits}.")),
+    }
+}
+
 fn clock(synchronized: Option<&str>) -> Check {
     match synchronized.map(str::trim) {
         Some("yes") => Check::ok("clock.sync", "The clock is synchronized."),
@@ -154,6 +173,14 @@ fn clock(synchronized: Option<&str>) -> Check {
 mod tests {
     use super::super::check::Status;
     use super::*;
+
+    #[test]
+    fn state_limit_that_does_not_fit_in_memory_warns() {
+        let budget = Budget::of(1 << 30);
+        master_memory(budget, None).assert(Status::Ok, "102 MiB of objects (about 13,000 pods)");
+        master_memory(budget, Some(102)).assert(Status::Ok, "102 MiB");
+        master_memory(budget, Some(2048)).assert(Warning, "stateMibMax is 2048");
+    }
 
     #[test]
     fn missing_root_or_systemd_fails_preflight_and_only_warns_afterwards() {

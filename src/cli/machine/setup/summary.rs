@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use master::health::Facts;
+use master::memory::describe_capacity;
 
 use super::args::Roles;
 
@@ -42,11 +43,21 @@ pub fn state(facts: &Facts, name: &str, address: IpAddr, roles: Roles) -> String
         )
     });
     format!(
-        "This machine, {name} at {address}, is {role} of cluster {}.\nThe cluster has {} and tolerates {tolerated}.{}",
+        "This machine, {name} at {address}, is {role} of cluster {}.\nThe cluster has {} and tolerates {tolerated}.{}{}",
         facts.cluster.as_deref().unwrap_or_default(),
         count(facts.members.len(), "master"),
+        capacity(facts),
         floating.unwrap_or_default(),
     )
+}
+
+/// The lines that say how much fits; empty if the master does not report it.
+fn capacity(facts: &Facts) -> String {
+    let Some(memory) = &facts.memory else { return String::new() };
+    match memory.shortage(facts.size.bytes_max) {
+        Some((problem, remedy)) => format!("\n{problem}\n{remedy}"),
+        None => format!("\nIt has room for {}.", describe_capacity(facts.size.bytes_max)),
+    }
 }
 
 /// What to do next. `join_command` is one that admits so many more masters.
@@ -77,6 +88,19 @@ mod tests {
     use master::health::MemberFacts;
 
     use super::*;
+
+    #[test]
+    fn summary_says_how_much_fits() {
+        let memory = master::memory::MemoryFacts { capacity_bytes: 102 << 20, ..Default::default() };
+        let mut facts = Facts { memory: Some(memory), ..Facts::default() };
+        for (limit_mib, expected) in
+            [(102, "room for 102 MiB of objects (about 13,000 pods)"), (200, "run out of memory")]
+        {
+            facts.size.bytes_max = limit_mib << 20;
+            let text = state(&facts, "a", [10, 0, 0, 1].into(), Roles::Both);
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 
     #[test]
     fn only_running_voters_count_towards_fault_tolerance() {

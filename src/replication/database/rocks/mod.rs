@@ -11,6 +11,7 @@ pub mod copy;
 mod corruption;
 mod direct_io;
 mod format;
+mod inventory;
 mod listing;
 pub mod lock;
 mod manifest;
@@ -26,18 +27,23 @@ mod wal;
 mod tests;
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use rocksdb::properties::{BACKGROUND_ERRORS, CURRENT_SUPER_VERSION_NUMBER, LIVE_SST_FILES_SIZE};
+use rocksdb::properties::{
+    BACKGROUND_ERRORS, CURRENT_SUPER_VERSION_NUMBER, LIVE_SST_FILES_SIZE, MIN_LOG_NUMBER_TO_KEEP,
+};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, IteratorMode,
     LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
+use self::inventory::{Inventory, LiveFiles};
 use self::lock::FolderLock;
 use crate::batch::{Durability, Table};
 use crate::engine::{Change, Engine, Family, Scan};
 use crate::error::Error;
+use crate::files::File;
 use crate::folder::DATABASE_FOLDER;
 
 /// Bytes of a change in RocksDB's encoding beside its data: tag, column family and lengths.
@@ -45,7 +51,7 @@ const CHANGE_OVERHEAD: usize = 24;
 /// Shared by all column families. The state is in memory, so it holds little more than the indexes of table files.
 const BLOCK_CACHE_BYTES: usize = 4 << 20;
 /// Memtables of all column families together, before the oldest is flushed.
-const WRITE_BUFFERS_BYTES: usize = 64 << 20;
+static WRITE_BUFFERS_BYTES: AtomicUsize = AtomicUsize::new(64 << 20);
 /// Largest memtable of one column family. While one is flushed, appends to the log wait for the same disk: it should be
 /// seldom.
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
@@ -78,6 +84,7 @@ pub(crate) struct Rocks {
     /// Number of memtables begun when the newest file of the write-ahead log was recorded (see `wal`); held while
     /// writing.
     recorded: Mutex<Option<u64>>,
+    inventory: Mutex<Inventory>,
     /// The last field, so that it is released after the database is closed.
     _lock: FolderLock,
 }
@@ -98,7 +105,20 @@ impl Rocks {
             corruption::name_file(Error::from_rocks(&place, "opening the database", &error), &place)
         })?;
         manifest::record(dir, &place)?;
-        Ok(Self { db, dir: dir.to_owned(), recorded: Mutex::default(), _lock: lock })
+        let inventory = Mutex::new(Inventory::take(dir)?);
+        Ok(Self { db, dir: dir.to_owned(), recorded: Mutex::default(), inventory, _lock: lock })
+    }
+
+    fn live_files(&self) -> Result<LiveFiles, Error> {
+        let failed = |error| self.failed("listing its files", &error);
+        let database = self.dir.join(DATABASE_FOLDER);
+        let tables = self.db.live_files().map_err(failed)?.into_iter();
+        Ok(LiveFiles {
+            tables: tables
+                .map(|table| (database.join(table.name.trim_start_matches('/')), table.size as u64))
+                .collect(),
+            oldest_wal: self.db.property_int_value(MIN_LOG_NUMBER_TO_KEEP).map_err(failed)?.unwrap_or(0),
+        })
     }
 
     /// Writes the memtable of a column family to a table file.
@@ -183,6 +203,30 @@ impl Engine for Rocks {
         Ok(())
     }
 
+    /// RocksDB may delete an obsolete file during a check, so a finding counts only if the next check repeats it.
+    fn check_files(&self) -> Result<(), Error> {
+        let mut inventory = self.inventory.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut previous = None;
+        while let Err(error) = inventory.check(&self.live_files()?) {
+            let damage = error.damage();
+            if damage.is_none() || damage == previous {
+                return Err(error);
+            }
+            previous = damage;
+        }
+        Ok(())
+    }
+
+    fn drop_cache(&self) {
+        let Ok(live) = self.live_files() else { return };
+        for path in live.tables.keys() {
+            // `check_files` reports a table that is missing.
+            if let Ok(file) = std::fs::File::open(path) {
+                file.drop_cache(0);
+            }
+        }
+    }
+
     /// RocksDB deletes the input of a compaction only when all of its output is written, and a compaction that finds
     /// the disk full makes every later write fail. One runs at a time, and rewrites at most one column family.
     fn compaction_bytes(&self) -> u64 {
@@ -207,6 +251,15 @@ impl Drop for Rocks {
     }
 }
 
+/// Limits the memtables of each database that this process opens from now on.
+pub fn limit_write_buffers(bytes: usize) {
+    WRITE_BUFFERS_BYTES.store(bytes, Ordering::Relaxed);
+}
+
+fn write_buffers_bytes() -> usize {
+    WRITE_BUFFERS_BYTES.load(Ordering::Relaxed)
+}
+
 /// A random limit of at least half of `limit`. All masters write the same: with equal limits they would all flush at
 /// the same moment, and no quorum would have a disk for its log.
 fn jittered(limit: usize) -> usize {
@@ -225,8 +278,8 @@ fn database_options(dir: &Path) -> Options {
     options.set_track_and_verify_wals_in_manifest(true);
     // RocksDB reuses files only in recovery modes that silently drop everything after a damaged record.
     options.set_recycle_log_file_num(0);
-    options.set_max_total_wal_size(jittered(WAL_BYTES_MAX) as u64);
-    options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES);
+    options.set_max_total_wal_size(jittered(WAL_BYTES_MAX.min(write_buffers_bytes())) as u64);
+    options.set_db_write_buffer_size(write_buffers_bytes());
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(BACKGROUND_JOBS);
     options.set_use_direct_io_for_flush_and_compaction(direct_io::is_supported(dir));
@@ -244,7 +297,7 @@ fn family_options(family: Family, cache: &Cache) -> Options {
     blocks.set_cache_index_and_filter_blocks(true);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
-    options.set_write_buffer_size(jittered(WRITE_BUFFER_BYTES));
+    options.set_write_buffer_size(jittered(WRITE_BUFFER_BYTES.min(write_buffers_bytes() / 2)));
     options.set_max_write_buffer_number(2);
     options.set_target_file_size_base(TABLE_FILE_BYTES);
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);

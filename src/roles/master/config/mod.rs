@@ -12,6 +12,7 @@ use objects::allocation::{AddressRange, Network};
 use serde::{Deserialize, Serialize};
 
 use crate::backups::{self, FileKind};
+use crate::memory;
 
 /// The minimum `stateMibMax`, in MiB: well above the size of an empty cluster.
 const STATE_MIB_MIN: u64 = 16;
@@ -52,7 +53,7 @@ pub struct MasterFile {
     /// Raft timers and other timeouts.
     #[serde(default)]
     pub timers: TimersFile,
-    /// Limit on the total size of all objects, in MiB. Defaults to 2048.
+    /// Limit on the total size of all objects, in MiB. Defaults to what fits in the smallest master's memory, at most 2048.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_mib_max: Option<u64>,
     /// Audit log settings.
@@ -289,13 +290,13 @@ impl MasterFile {
         Err(Error::OtherCluster { dir: self.dir.clone(), cluster }.into())
     }
 
-    fn state_bytes_max(&self) -> Result<u64, Error> {
+    fn state_bytes_max(&self) -> Result<Option<u64>, Error> {
         match self.state_mib_max {
-            None => Ok(crate::STATE_BYTES_MAX),
+            None => Ok(None),
             Some(mib) if mib < STATE_MIB_MIN => {
                 Err(Error::Invalid(format!("stateMibMax is {mib}, but must be at least {STATE_MIB_MIN}")))
             }
-            Some(mib) => Ok(mib.saturating_mul(1024 * 1024)),
+            Some(mib) => Ok(Some(mib.saturating_mul(1024 * 1024))),
         }
     }
 
@@ -344,9 +345,11 @@ impl MasterFile {
             snapshot_every: timers.snapshot_every,
             node_grace: Duration::from_millis(timers.node_grace_ms),
             state_bytes_max: self.state_bytes_max()?,
+            budget: memory::Budget::of(memory::usable_bytes(None)),
             audit: self.audit.clone().unwrap_or_default().options(&self.dir)?,
             backups: self.backups.clone().unwrap_or_default().options()?,
             dashboard: None,
+            config_file: None,
         };
         match first_start::check_master(&options) {
             // Earlier releases accepted such values, and an upgrade must not stop a master.
@@ -379,8 +382,8 @@ mod tests {
         let options = master(GOOD).unwrap();
         assert_eq!(options.api.advertise, "127.0.0.1:1");
         assert_eq!(options.node_grace, Duration::from_secs(4));
-        assert_eq!(options.state_bytes_max, crate::STATE_BYTES_MAX);
-        assert_eq!(master(&format!("{GOOD}stateMibMax: 64\n")).unwrap().state_bytes_max, 64 << 20);
+        assert_eq!(options.state_bytes_max, None);
+        assert_eq!(master(&format!("{GOOD}stateMibMax: 64\n")).unwrap().state_bytes_max, Some(64 << 20));
     }
 
     #[test]
@@ -421,7 +424,7 @@ mod tests {
         let timers = serde_json::to_value(&master.timers).unwrap();
         assert_eq!(timers, serde_json::to_value(&defaults).unwrap(), "the sample shows the defaults");
         assert_eq!((master.backups.is_some(), &options.backups), (true, &backups::Options::default()), "here too");
-        assert_eq!((master.state_mib_max, options.state_bytes_max), (Some(2048), crate::STATE_BYTES_MAX), "here too");
+        assert_eq!(options.state_bytes_max, None, "here too");
         assert_eq!((master.pod_range.is_some(), options.network), (true, Network::DEFAULT), "here too");
         assert_eq!(options.audit, audit::Options::in_folder(&master.dir), "here too");
         // What the sample explains in comments is right too.

@@ -10,6 +10,8 @@ use consensus::Damage;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::largest_consumer::LargestConsumer;
+
 /// A member that has not answered for this long counts as unreachable; masters ping each other twice a second.
 const CONTACT_MS_MAX: u64 = 2_000;
 
@@ -54,6 +56,10 @@ pub struct Facts {
     pub replaces_keys: bool,
     /// Size of the state.
     pub size: SizeFacts,
+    /// The masters' memory; `None` from releases before 0.5.0.
+    pub memory: Option<crate::memory::MemoryFacts>,
+    /// Who takes most of the state.
+    pub largest_consumer: Option<LargestConsumer>,
     /// The disk of its data folder.
     pub disk: DiskFacts,
     /// Its backups; the first release makes none.
@@ -136,6 +142,8 @@ pub struct NodeFacts {
     pub name: String,
     /// Whether it is Ready.
     pub ready: bool,
+    /// The address of a clone of it that was refused lately.
+    pub refused_clone: Option<String>,
     /// The message of its condition `UnknownPods`.
     pub unknown_pods: Option<String>,
     /// The message of its condition `ClusterWentBack`.
@@ -232,6 +240,8 @@ pub struct Health {
     pub elections: Vec<Election>,
     /// Its repairs of the last day, the oldest first.
     pub repairs: Vec<Repair>,
+    /// The losses of the last day after which it wrote files again from memory, the oldest first.
+    pub rewrites: Vec<Repair>,
 }
 
 /// A replacement of a master's damaged data.

@@ -1,7 +1,7 @@
 //! Collects the facts of [`Health`] on a running master.
 
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use super::node_clocks::NodeClocks;
 use super::saved_keys;
 use crate::backups;
 use crate::certificates::Certificates;
-use crate::repair::RepairFile;
+use crate::memory::{self, MemoryFacts};
+use crate::repair::Keeper;
 
 /// Interval between samples of the members' lag, and between checks for saved keys.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -36,34 +37,37 @@ pub struct Monitor {
     store: Store,
     authority: Arc<Authority>,
     certificates: Certificates,
+    memory: Arc<memory::Reporter>,
     former_masters: FormerMasters,
-    /// As it was at the start: a repair ends this monitor.
-    repairs: RepairFile,
+    keeper: Arc<Keeper>,
     lag: Mutex<LagTracker>,
     node_clocks: Mutex<NodeClocks>,
     elections: Mutex<VecDeque<Election>>,
 }
 
 impl Monitor {
-    /// The monitor of the master `name`, whose folder is `dir`.
+    /// The monitor of the master `name`, whose folder is that of `keeper`.
     pub fn new(
-        dir: &Path,
+        keeper: Arc<Keeper>,
         name: &str,
         backups: backups::Options,
         store: Store,
         authority: Arc<Authority>,
         certificates: Certificates,
+        memory: Arc<memory::Reporter>,
     ) -> Arc<Self> {
+        let dir = keeper.dir();
         let (former_masters, lag, node_clocks) = (FormerMasters::load(dir), Mutex::default(), Mutex::default());
         let (dir, name, elections) = (dir.to_owned(), name.to_owned(), Mutex::default());
         Arc::new(Self {
-            repairs: RepairFile::load(&dir),
+            keeper,
             dir,
             name,
             backups,
             store,
             authority,
             certificates,
+            memory,
             former_masters,
             lag,
             node_clocks,
@@ -71,9 +75,15 @@ impl Monitor {
         })
     }
 
+    /// The present facts about memory.
+    pub fn memory(&self) -> MemoryFacts {
+        self.memory.facts()
+    }
+
     /// The present facts.
     pub fn health(&self) -> Health {
         let are_saved = |keys: String| saved_keys::are_saved(&self.dir, &self.store.current(), &keys);
+        let repairs = self.keeper.repairs();
         Health {
             backup_interval_seconds: self.backups.every.as_secs(),
             copies_backups: !self.backups.elsewhere.is_nowhere(),
@@ -84,7 +94,8 @@ impl Monitor {
             node_clock_offsets: self.node_clocks().offsets(),
             former_masters: self.former_masters.urls(base::clock::now()),
             elections: self.elections().iter().cloned().collect(),
-            repairs: self.repairs.recent(base::clock::now()),
+            repairs: repairs.recent(base::clock::now()),
+            rewrites: repairs.recent_rewrites(base::clock::now()),
         }
     }
 

@@ -10,9 +10,11 @@ mod certificates;
 mod damage;
 mod level;
 mod masters;
+mod memory;
 mod nodes;
 mod quorum;
 mod rollbacks;
+mod state_size;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -35,6 +37,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         rollbacks::find,
         damage::find,
         storage::find,
+        memory::find,
         certificates::find,
         backups::find,
         backup_store::find,

@@ -197,6 +197,13 @@ fn full_disks_slow_syncs_and_state_near_its_size_limit_are_reported() {
     check(&with(&[2], "fsync_recent_us", json!(300_000)), &["slow-sync"], &["m2 takes 300 ms"]);
     check(&with(ALL, "size.bytes", json!(79 << 20)), &[], &[]);
     check(&with(ALL, "size.bytes", json!(80 << 20)), &["state-size"], &["uses 80 of 100 MiB"]);
+    let runaway = json!({"resource": "pods", "namespace": "d", "count": 900, "stopped": true,
+        "workload": {"kind": "Deployment", "resource": "deployments.apps", "namespace": "d", "name": "web"}});
+    check(
+        &with(ALL, "largest_consumer", runaway),
+        &["state-size"],
+        &["900 pods of Deployment d/web", "kubectl scale -n d deployment/web"],
+    );
 }
 
 #[test]
@@ -293,6 +300,7 @@ fn unhealthy_nodes_are_reported() {
         check(&with(ALL, "nodes.0.pod_network", condition), &["node-pod-network"], &[text, "port 4789"]);
     }
     check(&with(ALL, "nodes.0.unknown_pods", json!("2 pods run")), &["unknown-pods"], &["Node n1: 2 pods run."]);
+    check(&with(ALL, "nodes.0.refused_clone", json!("10.0.0.9")), &["node-clone-refused"], &["n1 at 10.0.0.9"]);
     check(&with(ALL, "nodes.0.went_back", json!("lost")), &["cluster-went-back"], &["rolled back", "node n1 saw"]);
     check(&with(ALL, "evictions_held", json!(true)), &["evictions-paused"], &["evictions are paused"]);
 }
@@ -361,4 +369,16 @@ fn volumes_that_lack_copies_name_their_claims() {
         let seen = with(ALL, &code.replace("volume-", "volumes."), json!({"count": 2, "names": ["shop/data"]}));
         check(&seen, &[code], &["shop/data and 1 more"]);
     }
+}
+
+#[test]
+fn limit_beyond_the_smallest_masters_memory_is_reported_once() {
+    let seen = |capacity_mib: u64, is_configured: bool| {
+        let memory = json!({"smallest_master": "m2", "smallest_budget_bytes": 500 << 20,
+            "capacity_bytes": capacity_mib << 20, "is_limit_configured": is_configured});
+        with(ALL, "memory", memory)
+    };
+    check(&seen(100, true), &[], &[]);
+    check(&seen(40, true), &["memory-too-small"], &["Master m2", "500 MiB hold 40 MiB", "remove `stateMibMax`"]);
+    check(&seen(40, false), &["memory-too-small"], &["the limit is 100 MiB", "below 30 MiB"]);
 }

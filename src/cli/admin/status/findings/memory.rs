@@ -1,0 +1,11 @@
+//! The finding about the masters' memory.
+
+use crate::admin::status::finding::Finding;
+use crate::admin::status::finding::Severity::Warning;
+use crate::admin::status::observation::Observation;
+
+/// One finding, if any master accepts more objects than the smallest one can hold.
+pub fn find(seen: &Observation) -> Vec<Finding> {
+    let shortage = seen.answering().find_map(|(_, facts)| facts.memory.as_ref()?.shortage(facts.size.bytes_max));
+    shortage.map(|(problem, remedy)| Warning.finding("memory-too-small", problem, remedy)).into_iter().collect()
+}

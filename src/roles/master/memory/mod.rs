@@ -1,0 +1,14 @@
+//! A master's memory: how much it may use, how that is divided, and the limit of the state that the masters agree on.
+//! See `docs/design/memory.md`.
+
+mod budget;
+mod facts;
+mod limit;
+mod machine;
+mod reporter;
+
+pub use budget::{Budget, describe_capacity};
+pub use facts::MemoryFacts;
+pub(crate) use limit::check_joining;
+pub use machine::usable_bytes;
+pub(crate) use reporter::Reporter;
