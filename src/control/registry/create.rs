@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use ::admission::QuotaCharges;
 use base::Backoff;
-use objects::{Key, Kind, Status, canonical, defaulting, lifecycle, managed_fields};
+use objects::{Key, Kind, Status, canonical, defaulting, lifecycle, managed_fields, validation};
 use serde_json::{Value, json};
 use state::{Change, Precondition, Refusal, Revision, State, Stored};
 use store::Error;
 use tokio::time::Instant;
 
 use crate::custom_resources::crd;
-use crate::object::{now, refuse_invalid, remove_duplicate_owners, shrink_to_limit};
+use crate::object::{now, refuse_invalid, remove_duplicate_owners, revision_in, shrink_to_limit};
 use crate::options::WriteOptions;
 use crate::transaction::{commit, is_quota_conflict};
 use crate::{Target, Writer, admission, allocation, certificates, errors, escalation, service_account};
@@ -29,7 +29,7 @@ const QUOTA_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::
 ///
 /// # Errors
 /// 422 for an invalid object, 403 from admission, 404 and 403 for namespaces that do not exist or are being deleted,
-/// 409 when the name is taken, and errors of the store.
+/// 400 for a resource version, 409 when the name is taken, and errors of the store.
 pub async fn create(
     writer: &dyn Writer,
     target: &Target,
@@ -38,7 +38,9 @@ pub async fn create(
     track: bool,
 ) -> Result<Arc<Stored>, Status> {
     let kind: &Kind = &target.kind;
+    let has_revision = matches!(revision_in(&value), Ok(Some(_)));
     set_namespace(target, &mut value)?;
+    writer.add_warnings(validation::sent_warnings(kind, None, &value));
     writer.add_warnings(remove_duplicate_owners(&mut value));
     canonical::canonicalize(kind, &mut value)?;
     to_stored_version(target, &mut value)?;
@@ -57,6 +59,10 @@ pub async fn create(
         attempts -= 1;
         let mut charges = QuotaCharges::default();
         creation(writer, target, options, &state).charge(&prepared, &mut charges)?;
+        // Upstream checks this in its storage: after all other checks, and not in a dry run.
+        if has_revision && !options.dry_run {
+            return Err(Status::bad_request("resourceVersion should not be set on objects to be created"));
+        }
         let (store, limits) = (&writer.registry().store, &writer.registry().options);
         let (completed, side) =
             allocation::for_create(store, limits, writer.store_deadline(), target, &prepared).await?;
@@ -184,8 +190,10 @@ pub(crate) async fn prepare(write: &admission::Write<'_>, mut value: Value) -> R
     canonical::canonicalize(kind, &mut value)?;
     escalation::check(writer, target, None, &value)?;
     if writer.validates(kind) {
-        let causes = crd::validate_create(kind, &value).await?;
-        refuse_invalid(kind, value["metadata"]["name"].as_str().unwrap_or(""), causes)?;
+        let mut findings = crd::validate_create(kind, &value).await?;
+        validation::check_version(&mut findings, &target.kind, None, &value);
+        refuse_invalid(kind, value["metadata"]["name"].as_str().unwrap_or(""), findings.errors)?;
+        writer.add_warnings(findings.warnings);
     }
     write.validate(&value).await?;
     Ok(value)

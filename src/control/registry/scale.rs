@@ -108,7 +108,7 @@ pub async fn draft(
     patch::track_scale(kind, &old, &mut new, Manager::CONTROLLERS.name);
     canonical::canonicalize_changes(kind, &old, &mut new)?;
     lifecycle::prepare_update(kind, &old, &mut new, None)?;
-    refuse_invalid(kind, &stored.key.name, crd::validate_update(kind, &old, &new, None).await?)?;
+    refuse_invalid(kind, &stored.key.name, crd::validate_update(kind, &old, &new, None).await?.errors)?;
     let object = registry.conversions.stored(kind, &new, writer.deadline()).await?;
     let mut draft = Draft::new();
     draft.replace(stored, Arc::unwrap_or_clone(object));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ::admission::QuotaCharges;
-use objects::{Status, canonical, defaulting, lifecycle, managed_fields};
+use objects::{Status, canonical, defaulting, lifecycle, managed_fields, validation};
 use serde_json::Value;
 use state::{Change, Precondition, Refusal, Stored};
 use store::Error;
@@ -53,6 +53,7 @@ pub async fn replace(
 ) -> Result<Written, Status> {
     let Replacement { old, old_value, mut new, subresource, track } = replacement;
     let kind = target.kind.stored();
+    writer.add_warnings(validation::sent_warnings(&target.kind, Some(old_value), &new));
     forget_revision(&mut new);
     managed_fields::preserve_reset(kind, &mut new);
     // An object in another version is checked and stored in the stored one.
@@ -84,6 +85,7 @@ pub async fn replace(
             managed_fields::update(kind, Some(old_value), new, &options.manager, &now(), subresource)?;
         }
         lifecycle::prepare_client_update(kind, old_value, new, subresource)?;
+        lifecycle::set_phase_time(kind, old_value, new, now);
         crd::prepare_update(kind, old_value, new, subresource);
         certificates::prepare_update(writer, target, old_value, new)
     };
@@ -97,8 +99,10 @@ pub async fn replace(
     }
     canonical::canonicalize_changes(kind, old_value, &mut new)?;
     escalation::check(writer, target, Some(old_value), &new)?;
-    let causes = crd::validate_update(kind, old_value, &new, subresource).await?;
-    refuse_invalid(kind, &old.key.name, causes)?;
+    let mut findings = crd::validate_update(kind, old_value, &new, subresource).await?;
+    validation::check_version(&mut findings, &target.kind, Some(old_value), &new);
+    refuse_invalid(kind, &old.key.name, findings.errors)?;
+    writer.add_warnings(findings.warnings);
     write.validate(&new).await?;
     let mut charges = QuotaCharges::default();
     write.charge(&new, &mut charges)?;

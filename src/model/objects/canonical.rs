@@ -225,8 +225,10 @@ fn scalar(field: &Field, value: &mut Value, typed: bool) -> Result<(), Status> {
             maps.try_for_each(|map| object(schema, map, false))
         }
         Type::Bytes => {
-            if let Value::String(text) = value {
-                bytes::respell(text);
+            match value {
+                Value::String(text) => bytes::respell(text),
+                Value::Array(numbers) => *value = Value::String(bytes::encode(numbers).unwrap_or_default()),
+                _ => {}
             }
             Ok(())
         }
@@ -275,6 +277,10 @@ pub(crate) fn omitted(field: &Field, value: &Value) -> bool {
         return false;
     }
     match (field.label, value) {
+        // Go writes its zero time as null.
+        (Label::Single, Value::String(text)) if matches!(field.ty, Type::Time | Type::MicroTime) => {
+            matches!(text.as_str(), "0001-01-01T00:00:00Z" | "0001-01-01T00:00:00.000000Z")
+        }
         (Label::Single, Value::String(text)) => {
             text.is_empty() && !field.pointer && matches!(field.ty, Type::String | Type::Bytes)
         }

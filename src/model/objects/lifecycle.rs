@@ -10,7 +10,7 @@ use std::collections::HashSet;
 
 use serde_json::{Map, Value, json};
 
-pub use client_update::{check_patched_uid, prepare_client_update};
+pub use client_update::{check_patched_uid, prepare_client_update, set_phase_time};
 pub use delete::{
     DeleteOptions, Deletion, Preconditions, Propagation, as_removed, prepare_delete, should_delete_after_update,
 };
@@ -34,6 +34,11 @@ pub fn prepare_create(kind: &Kind, value: &mut Value, uid: &str, now: &str, suff
     let metadata = metadata_of(value);
     for key in ["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "generation"] {
         metadata.remove(key);
+    }
+    // Upstream names only this kind by itself.
+    let is_limit_range = kind.group.is_empty() && kind.kind == "LimitRange";
+    if is_limit_range && text(metadata, "name").is_empty() && text(metadata, "generateName").is_empty() {
+        metadata.insert("name".into(), Value::from(uid));
     }
     if text(metadata, "name").is_empty() {
         let prefix = text(metadata, "generateName").to_owned();

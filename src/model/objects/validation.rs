@@ -2,24 +2,34 @@
 //!
 //! Rules that all kinds share are here and in `metadata`, the others in the declaration of each kind (`kinds`).
 //! Validation runs on decoded values after defaulting. Each broken rule adds a [`Cause`]; a valid object has none.
+//! A rule that a release of Barque did not have gives only a warning, so that manifests keep working.
 //! Whether the namespace exists, a name is taken or a quota is used up is checked by the store and by admission.
 
+mod empty_collections;
 mod metadata;
 pub mod names;
 mod object;
+mod sent;
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::net::IpAddr;
 
 use serde_json::Value;
 
-pub use object::{create, ephemeral_containers, resize, update, warnings};
+pub use object::{
+    Findings, check_create, check_update, check_version, create, ephemeral_containers, resize, update, warnings,
+};
+pub use sent::sent_warnings;
 
 use crate::Cause;
 use crate::quantity::Quantity;
 
 /// Most errors that are reported: enough to correct a manifest, without an answer of a megabyte.
 const CAUSES_MAX: usize = 100;
+
+/// Most warnings about tolerated errors. Each is a header of the response.
+const TOLERATED_MAX: usize = 20;
 
 /// Most bytes that all annotations of an object may have together.
 pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
@@ -37,6 +47,19 @@ pub fn forbidden(field: &str, detail: impl Display) -> Cause {
 /// The error for an invalid value.
 pub fn invalid(field: &str, value: &Value, detail: impl Display) -> Cause {
     cause("FieldValueInvalid", field, &format!("Invalid value: {}", shown(value)), detail)
+}
+
+/// The warning about an error that upstream refuses and Barque accepts.
+pub fn tolerated(cause: &Cause) -> String {
+    // The API server cuts warnings at 256 bytes, escapes included, which must spare the end.
+    const BYTES_MAX: usize = 200;
+    let without_examples = cause.message.split(" (e.g. '").next().unwrap_or_default();
+    let mut text = format!("{}: {without_examples}", cause.field);
+    if text.len() > BYTES_MAX {
+        text.truncate(text.floor_char_boundary(BYTES_MAX));
+        text.push_str("...");
+    }
+    format!("{text} (Kubernetes would refuse this)")
 }
 
 fn cause(reason: &str, field: &str, head: &str, detail: impl Display) -> Cause {
@@ -65,6 +88,8 @@ fn shown(value: &Value) -> String {
 #[derive(Default)]
 pub(crate) struct Faults {
     causes: Vec<Cause>,
+    /// Errors that become warnings.
+    tolerated: Vec<Cause>,
 }
 
 impl Faults {
@@ -90,13 +115,33 @@ impl Faults {
         let found = |value: &Value| {
             let mut faults = Self::default();
             judge(&mut faults, value);
-            faults.causes
+            faults
         };
-        let causes = found(new);
-        let known = if causes.is_empty() { Vec::new() } else { found(old) };
+        let mut added = found(new);
+        if added.causes.is_empty() && added.tolerated.is_empty() {
+            return;
+        }
+        let known = found(old);
         // Once the list is cut short, new errors cannot be told from old ones.
-        let is_whole = known.len() < CAUSES_MAX;
-        causes.into_iter().filter(|cause| !(is_whole && known.contains(cause))).for_each(|cause| self.push(cause));
+        if !known.is_full() {
+            added.causes.retain(|cause| !known.causes.contains(cause));
+        }
+        for cause in added.causes {
+            self.push(cause);
+        }
+        self.tolerated.extend(added.tolerated.into_iter().filter(|cause| !known.tolerated.contains(cause)));
+    }
+
+    /// Checks rules that only upstream enforces: the errors that `check` adds become warnings.
+    pub(crate) fn tolerate(&mut self, check: impl FnOnce(&mut Self)) {
+        if self.tolerated.len() >= TOLERATED_MAX {
+            return;
+        }
+        let mut found = Self::default();
+        check(&mut found);
+        self.tolerated.append(&mut found.causes);
+        self.tolerated.append(&mut found.tolerated);
+        self.tolerated.truncate(TOLERATED_MAX);
     }
 
     pub(crate) fn required(&mut self, field: &(impl Display + ?Sized), detail: &str) {
@@ -115,6 +160,16 @@ impl Faults {
 
     pub(crate) fn duplicate(&mut self, field: &(impl Display + ?Sized), value: &Value) {
         self.push(cause("FieldValueDuplicate", &field.to_string(), &format!("Duplicate value: {}", shown(value)), ""));
+    }
+
+    /// No two elements of a list may have the same key.
+    pub(crate) fn unique(&mut self, field: &(impl Display + ?Sized), elements: &Value, key: fn(&Value) -> &Value) {
+        let mut seen = HashSet::new();
+        for (path, element) in list(field, elements) {
+            if !seen.insert(key(element)) {
+                self.duplicate(&path, key(element));
+            }
+        }
     }
 
     pub(crate) fn not_found(&mut self, field: &(impl Display + ?Sized), value: &Value) {
@@ -204,18 +259,6 @@ impl Faults {
         }
     }
 
-    /// Only the fields `mutable` below `field` may change.
-    pub(crate) fn settled(&mut self, field: &str, old: &Value, new: &Value, mutable: &[&str], detail: &str) {
-        let rest = |value: &Value| {
-            let mut map = value.as_object().cloned().unwrap_or_default();
-            mutable.iter().for_each(|key| drop(map.remove(*key)));
-            map
-        };
-        if rest(old) != rest(new) {
-            self.forbidden(field, detail);
-        }
-    }
-
     pub(crate) fn port(&mut self, field: &str, value: &Value) {
         if !(1..=65535).contains(&value.as_i64().unwrap_or(0)) {
             self.invalid(field, value, "must be between 1 and 65535, inclusive");
@@ -260,6 +303,16 @@ impl Faults {
     pub(crate) fn cidr(&mut self, field: &str, value: &Value) {
         if value.as_str().is_none_or(|text| cidr(text).is_none()) {
             self.invalid(field, value, "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)");
+        }
+    }
+
+    /// The rules that upstream's `StrictIPCIDRValidation` adds to [`Self::cidr`].
+    pub(crate) fn unambiguous_cidr(&mut self, field: &str, value: &Value) {
+        let Some((address, bits)) = value.as_str().and_then(cidr) else { return };
+        if address.to_canonical() != address {
+            self.invalid(field, value, "must not have an IPv4-mapped IPv6 address");
+        } else if masked(address, bits) != address {
+            self.invalid(field, value, "must not have bits set beyond the prefix length");
         }
     }
 
@@ -315,6 +368,15 @@ pub(crate) fn cidr(text: &str) -> Option<(IpAddr, u8)> {
     let most = if address.is_ipv4() { 32 } else { 128 };
     let plain = bits.bytes().all(|byte| byte.is_ascii_digit()) && (bits == "0" || !bits.starts_with('0'));
     bits.parse().ok().filter(|bits| plain && *bits <= most).map(|bits| (address, bits))
+}
+
+/// The address with only its first `bits`.
+pub(crate) fn masked(address: IpAddr, bits: u8) -> IpAddr {
+    let bits = u32::from(bits);
+    match address {
+        IpAddr::V4(v4) => IpAddr::V4((v4.to_bits() & !u32::MAX.checked_shr(bits).unwrap_or(0)).into()),
+        IpAddr::V6(v6) => IpAddr::V6((v6.to_bits() & !u128::MAX.checked_shr(bits).unwrap_or(0)).into()),
+    }
 }
 
 /// The names of the fields of an object that are there.

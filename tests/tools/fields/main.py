@@ -89,8 +89,8 @@ def row(message: definitions.Message, wire: definitions.WireField) -> Row:
     json, *options = field.tags.get("json", "").split(",")
     is_pointer = field.type.startswith("*")
     is_written = json != "" and not {"omitempty", "omitzero"} & set(options)
-    # Clients rely on numbers that are written even when they are 0, also where upstream calls them optional.
-    is_number = wire.label == "optional" and wire.type in ("int32", "int64") and not is_pointer
+    # Clients rely on numbers and strings that are written even when empty, also where upstream calls them optional.
+    is_scalar = wire.label == "optional" and wire.type in ("int32", "int64", "string") and not is_pointer
 
     def marked(*names: str) -> str:
         return ",".join(value for name in names for value in field.markers.get(name, []))
@@ -108,7 +108,7 @@ def row(message: definitions.Message, wire: definitions.WireField) -> Row:
         patchStrategy=field.tags.get("patchStrategy", ""),
         patchMergeKey=field.tags.get("patchMergeKey", ""),
         default=marked("default"),
-        required="required" if is_written and ("optional" not in field.markers or is_number) else "",
+        required="required" if is_written and ("optional" not in field.markers or is_scalar) else "",
         pointer="pointer" if is_pointer else "",
     )
 

@@ -156,7 +156,7 @@ class Fields(unittest.TestCase):
             "message Mermaid", "message Anchor"
         )
         proto = proto.replace("int32 decks = 1;", "int32 decks = 1;\n  repeated Anchor anchors = 2;")
-        go = SHIP_GO.replace("+listType=map", "+listType=set").replace("\t// +required\n", "\t// +optional\n")
+        go = SHIP_GO.replace("+listType=map", "+listType=set").replace('json:"name"', 'json:"name,omitempty"')
         go = go.replace(
             "type Hull struct {", 'type Hull struct {\n\tAnchors []Anchor `protobuf:"bytes,2" json:"anchors"`'
         )

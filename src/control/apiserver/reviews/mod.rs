@@ -6,8 +6,8 @@
 mod token;
 
 use identity::Caller;
-use objects::validation::invalid;
-use objects::{Cause, Status};
+use objects::validation::{forbidden, invalid, required, tolerated};
+use objects::{Cause, Status, canonical};
 use rbac::Target;
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use crate::access::attributes::{Attributes, Decision};
 use crate::access::authorization::{is_superuser, rbac_user};
 use crate::context::RequestContext;
 use crate::http::body;
-use crate::http::reply::Response;
+use crate::http::reply::{self, Response};
 use crate::verbs::write_options;
 
 /// Why the rules of a node are incomplete, in upstream's words.
@@ -43,7 +43,9 @@ pub async fn answer(
     };
     write_options::dry_run(&context.query, "CreateOptions")?;
     let api_version = format!("{group}/v1");
-    let asked = body::of_kind(&context.headers, bytes, &format!("k8s.io.api.{package}.v1.{kind}"), &api_version, kind)?;
+    let message = format!("k8s.io.api.{package}.v1.{kind}");
+    let mut asked = body::of_kind(&context.headers, bytes, &message, &api_version, kind)?;
+    canonical::canonicalize_message(&message, &mut asked)?;
     let spec = &asked["spec"];
     let mut metadata = json!({"creationTimestamp": null});
     let status = match kind {
@@ -74,7 +76,9 @@ pub async fn answer(
     if kind != "SelfSubjectReview" {
         answer["spec"] = spec.clone();
     }
-    Ok(context.reply_unstored(201, &answer))
+    let errors = if kind.ends_with("AccessReview") { tolerated_errors(&asked) } else { Vec::new() };
+    let warnings: Vec<String> = errors.iter().map(tolerated).collect();
+    Ok(reply::warn(context.reply_unstored(201, &answer), &warnings))
 }
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {
@@ -121,6 +125,22 @@ fn subject(spec: &Value) -> Caller {
 
 fn check(kind: &str, causes: Vec<Cause>) -> Result<(), Status> {
     if causes.is_empty() { Ok(()) } else { Err(Status::invalid("authorization.k8s.io", kind, "", causes)) }
+}
+
+/// The errors of an access review that only upstream refuses.
+fn tolerated_errors(review: &Value) -> Vec<Cause> {
+    let mut causes = Vec::new();
+    if review["metadata"].as_object().is_some_and(|metadata| metadata.keys().any(|key| key != "namespace")) {
+        causes.push(forbidden("metadata", "must be empty"));
+    }
+    for key in ["fieldSelector", "labelSelector"] {
+        let selector = &review["spec"]["resourceAttributes"][key];
+        if selector.is_object() && selector["rawSelector"].is_null() == selector["requirements"].is_null() {
+            let path = format!("spec.resourceAttributes.{key}");
+            causes.push(required(&path, "exactly one of rawSelector and requirements"));
+        }
+    }
+    causes
 }
 
 /// A review has either resource or non-resource attributes.

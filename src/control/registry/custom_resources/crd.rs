@@ -2,8 +2,10 @@
 
 use crd::definition;
 use jiff::Timestamp;
-use objects::{Cause, Kind, Resource, Status, validation};
+use objects::validation::{self, Findings};
+use objects::{Cause, Kind, Resource, Status};
 use serde_json::Value;
+use state::State;
 
 use super::crd_cel::CEL;
 
@@ -48,9 +50,9 @@ pub fn prepare_delete(kind: &Kind, value: &mut Value, now: Timestamp) {
 ///
 /// # Errors
 /// 500 when the validation panicked.
-pub async fn validate_create(kind: &Kind, value: &Value) -> Result<Vec<Cause>, Status> {
+pub async fn validate_create(kind: &Kind, value: &Value) -> Result<Findings, Status> {
     if !is_definition(kind) {
-        return Ok(validation::create(kind, value));
+        return Ok(validation::check_create(kind, value));
     }
     let value = value.clone();
     blocking(move || definition::create(&value, Some(CEL))).await
@@ -65,19 +67,38 @@ pub async fn validate_update(
     old: &Value,
     new: &Value,
     subresource: Option<&str>,
-) -> Result<Vec<Cause>, Status> {
+) -> Result<Findings, Status> {
     if !is_definition(kind) {
         return Ok(match subresource {
-            Some("ephemeralcontainers") => validation::ephemeral_containers(old, new),
-            Some("resize") => validation::resize(old, new),
-            _ => validation::update(kind, old, new),
+            Some("ephemeralcontainers") => validation::ephemeral_containers(old, new).into(),
+            Some("resize") => validation::resize(old, new).into(),
+            _ => validation::check_update(kind, old, new),
         });
     }
     if subresource == Some("status") {
-        return Ok(definition::update_status(old, new));
+        return Ok(definition::update_status(old, new).into());
     }
     let (old, new) = (old.clone(), new.clone());
     blocking(move || definition::update(&old, &new, Some(CEL))).await
+}
+
+/// The warnings about JSON paths of a definition that find no value.
+///
+/// # Errors
+/// 422 for such a path in a printed column, while the cluster's level allows masters that cannot read it.
+pub fn check_paths(kind: &Kind, value: &Value, state: &State) -> Result<Vec<String>, Status> {
+    if !is_definition(kind) {
+        return Ok(Vec::new());
+    }
+    let mut causes = definition::unsupported_columns(value);
+    if !causes.is_empty() && state.level() < state::level::UNSUPPORTED_COLUMNS {
+        for cause in &mut causes {
+            cause.message.push_str("; correct the path, or run `barque upgrade finish` to have it accepted");
+        }
+        return Err(Status::invalid(&kind.group, &kind.kind, value["metadata"]["name"].as_str().unwrap_or(""), causes));
+    }
+    causes.extend(definition::unsupported_scale_paths(value));
+    Ok(causes.iter().map(|cause| format!("{}: {}, so the path finds no value", cause.field, cause.message)).collect())
 }
 
 /// Validates an update by the control plane, which changes the status and the metadata of definitions only.
@@ -95,6 +116,6 @@ pub fn validate_edit(kind: &Kind, old: &Value, new: &Value) -> Vec<Cause> {
 }
 
 /// Validates on a thread for blocking work: large schemas with many rules take long.
-async fn blocking(validate: impl FnOnce() -> Vec<Cause> + Send + 'static) -> Result<Vec<Cause>, Status> {
-    base::spawn_blocking(validate).await.map_err(Status::internal)
+async fn blocking(validate: impl FnOnce() -> Vec<Cause> + Send + 'static) -> Result<Findings, Status> {
+    base::spawn_blocking(validate).await.map(Findings::from).map_err(Status::internal)
 }

@@ -138,8 +138,8 @@ impl Note {
             ("type", self.event_type()),
         ];
         let mut fields = Vec::from(selectable.map(|(path, text)| (path, Cow::Borrowed(text))));
-        fields.retain(|(_, text)| !text.is_empty());
-        // The canonical form has sorted keys and omits empty strings.
+        fields.retain(|(path, text)| *path == "reportingComponent" || *path == "source" || !text.is_empty());
+        // The canonical form has sorted keys and omits empty strings, except those about the reporter.
         let involved = [
             ("apiVersion", regarding.api_version.as_str()),
             ("kind", regarding.kind.as_str()),
@@ -160,10 +160,13 @@ impl Note {
             ("metadata", Member::Map(&metadata)),
             ("reason", Member::Text(&self.reason)),
             ("reportingComponent", Member::Text(self.component)),
+            ("reportingInstance", Member::Text("")),
             ("source", Member::Map(&source)),
             ("type", Member::Text(self.event_type())),
         ];
-        let members = members.into_iter().filter(|(_, member)| !matches!(member, Member::Text("")));
+        let members = members
+            .into_iter()
+            .filter(|(key, member)| key.starts_with("reporting") || !matches!(member, Member::Text("")));
         let meta = IndexedMeta { uid: uid.into(), fields: FieldValues::new(&fields), ..IndexedMeta::default() };
         Object::assemble(meta, members, |out, _, member| match member {
             Member::Text(text) => serde_json::to_writer(out, text),

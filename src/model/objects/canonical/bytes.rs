@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use base64::{DecodeError, Engine as _, alphabet};
+use serde_json::Value;
 
 const DECODER: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
@@ -14,6 +15,13 @@ const LINE_ENDS: [char; 2] = ['\r', '\n'];
 pub(super) fn check(text: &str) -> Result<(), DecodeError> {
     let joined = if text.contains(LINE_ENDS) { Cow::Owned(text.replace(LINE_ENDS, "")) } else { Cow::Borrowed(text) };
     DECODER.decode(joined.as_bytes()).map(drop)
+}
+
+/// The base64 text for a list of bytes, which Go accepts in its place; `None` if an element is no byte.
+pub(super) fn encode(numbers: &[Value]) -> Option<String> {
+    let byte = |number: &Value| if number.is_null() { Some(0) } else { u8::try_from(number.as_u64()?).ok() };
+    let bytes: Vec<u8> = numbers.iter().map(byte).collect::<Option<_>>()?;
+    Some(DECODER.encode(bytes))
 }
 
 /// Normalizes a base64 text to the one spelling that is stored.

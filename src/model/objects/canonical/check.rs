@@ -100,6 +100,7 @@ fn one(
             })?;
             true
         }
+        (Type::Bytes, Value::Array(numbers)) => bytes::encode(numbers).is_some(),
         (Type::Quantity, Value::String(_) | Value::Number(_)) => {
             Quantity::from_value(value).map_err(|error| format!("field {}: {error}", path.text()))?;
             true

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use super::declaration::Declaration;
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, cidr, is_empty, list, text};
 use crate::values;
@@ -19,6 +20,7 @@ pub(super) static SERVICE_CIDR: Declaration = Declaration {
         ranges(faults, new);
         ranges_kept(faults, &old["spec"]["cidrs"], &new["spec"]["cidrs"]);
     }),
+    tolerated: Some(tolerated::network::service_cidr),
     columns: &[
         NAME,
         Column::text("CIDRs", "The ranges.").made(|object, _| {
@@ -35,6 +37,7 @@ pub(super) static IP_ADDRESS: Declaration = Declaration {
     validate_name: canonical,
     validate: Some(parent),
     immutable: &["spec.parentRef"],
+    tolerated: Some(tolerated::network::ip_address),
     columns: &[NAME, Column::text("ParentRef", "Who holds the address.").made(|object, _| json!(holder(object)))],
     ..Declaration::cluster("networking.k8s.io", "v1", "IPAddress", "ipaddresses")
 };

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::declaration::DefaultValue::{self, Struct, Text};
 use super::declaration::{Declaration, USER_METADATA};
 use super::label_selector;
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, object, objects, set_default};
@@ -34,6 +35,7 @@ const fn hooks(kind: &'static str, plural: &'static str) -> Declaration {
     Declaration {
         categories: &["api-extensions"],
         generation: true,
+        tolerated: Some(tolerated::extensions::webhooks),
         columns: HOOKS,
         ..Declaration::cluster(GROUP, "v1", kind, plural)
     }
@@ -49,6 +51,7 @@ pub(super) static VALIDATING_ADMISSION_POLICY: Declaration = Declaration {
     defaults: POLICY,
     set_defaults: Some(constraints),
     validate: Some(|faults, value| policy(faults, value, "validations")),
+    tolerated: Some(tolerated::extensions::policy),
     columns: &[
         NAME,
         Column::integer("Validations", "How many validations there are.").counting("spec.validations"),
@@ -70,6 +73,7 @@ pub(super) static MUTATING_ADMISSION_POLICY: Declaration = Declaration {
         let path = "spec.reinvocationPolicy";
         faults.supported(path, &value["spec"]["reinvocationPolicy"], &["IfNeeded", "Never"]);
     }),
+    tolerated: Some(tolerated::extensions::policy),
     columns: &[
         NAME,
         Column::integer("Mutations", "How many mutations there are.").counting("spec.mutations"),
@@ -104,6 +108,7 @@ const fn bindings(kind: &'static str, plural: &'static str) -> Declaration {
         generation: true,
         defaults: MATCH_RESOURCES,
         set_defaults: Some(resources),
+        tolerated: Some(tolerated::extensions::binding),
         columns: BINDING,
         ..Declaration::cluster(GROUP, "v1", kind, plural)
     }
@@ -228,27 +233,30 @@ fn client(faults: &mut Faults, path: &str, config: &Value) {
         faults.required(path, "exactly one of url or service is required");
         return;
     }
-    if let Some(address) = url.as_str() {
-        if !address.starts_with("https://") {
-            faults.invalid(
-                &format!("{path}.url"),
-                url,
-                "'https' is the only allowed URL scheme; desired format: https://host[/path]",
-            );
-        }
-        if address.contains(['?', '#', '@']) {
-            faults.invalid(
-                &format!("{path}.url"),
-                url,
-                "user information, query parameters and fragments are not permitted in the URL",
-            );
-        }
+    if url.is_string() {
+        webhook_url(faults, &format!("{path}.url"), url);
     } else {
         for key in ["name", "namespace"] {
             faults.needs(&format!("{path}.service.{key}"), &service[key]);
         }
         faults.port(&format!("{path}.service.port"), &service["port"]);
         below(faults, &format!("{path}.service.path"), &service["path"]);
+    }
+}
+
+fn webhook_url(faults: &mut Faults, path: &str, url: &Value) {
+    let (scheme, rest) = values::text(url).split_once("://").unwrap_or_default();
+    let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let host = rest.split('/').next().unwrap_or(rest);
+    if !scheme.eq_ignore_ascii_case("https") {
+        faults.invalid(path, url, "'https' is the only allowed URL scheme; desired format: https://host[/path]");
+    }
+    if host.contains('@') || !query.is_empty() || !fragment.is_empty() {
+        faults.invalid(path, url, "user information, query parameters and fragments are not permitted in the URL");
+    }
+    if host.is_empty() || host.contains(char::is_whitespace) {
+        faults.tolerate(|faults| faults.invalid(path, url, "must have a valid host"));
     }
 }
 
@@ -277,7 +285,13 @@ fn rule(faults: &mut Faults, path: &str, rule: &Value) {
         if all.is_empty() {
             faults.required(&path, "");
         }
-        if all.len() > 1 && all.iter().any(|one| one == "*") {
+        let has_others = if key == "resources" {
+            // `*` does not cover subresources. Of the other resources, upstream looks only at the last.
+            all.iter().map(values::text).rfind(|name| !name.contains('/')).is_some_and(|name| name != "*")
+        } else {
+            all.len() > 1
+        };
+        if has_others && all.iter().any(|one| one == "*") {
             faults.invalid(&path, &rule[key], format!("if '*' is present, must not specify other {key}"));
         }
         for (path, one) in list(&path, &rule[key]) {

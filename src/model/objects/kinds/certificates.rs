@@ -9,6 +9,7 @@ use base64::Engine as _;
 use serde_json::{Value, json};
 
 use super::declaration::{Declaration, Subresource, USER_METADATA};
+use super::tolerated;
 use crate::columns::{self, AGE, Column, NAME, human_duration};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, ensure_map, set_or_remove};
@@ -24,6 +25,7 @@ pub(super) static CERTIFICATE_SIGNING_REQUEST: Declaration = Declaration {
         verbs: &["get", "patch", "update"],
     }],
     selectable_fields: &["spec.signerName"],
+    validate_name: names::path_segment,
     validate: Some(request),
     validate_update: Some(|faults, old, new| {
         request(faults, new);
@@ -35,6 +37,7 @@ pub(super) static CERTIFICATE_SIGNING_REQUEST: Declaration = Declaration {
     // set.
     prepare_update: Some(|old, new| new["spec"] = old["spec"].clone()),
     prepare_status_update: Some(prepare_status_update),
+    tolerated: Some(tolerated::cluster::signing_request),
     columns: &[
         NAME,
         AGE,
@@ -71,7 +74,7 @@ pub(super) static POD_CERTIFICATE_REQUEST: Declaration = Declaration {
     selectable_fields: &["spec.signerName", "spec.podName", "spec.nodeName"],
     validate: Some(|faults, value| {
         let spec = &value["spec"];
-        faults.needs_name("spec.signerName", &spec["signerName"], names::domain_prefixed_path);
+        signer_name(faults, &spec["signerName"]);
         for key in ["podName", "podUID", "serviceAccountName", "serviceAccountUID", "nodeName", "nodeUID"] {
             faults.needs(&format!("spec.{key}"), &spec[key]);
         }
@@ -142,9 +145,7 @@ fn request(faults: &mut Faults, value: &Value) {
             faults.duplicate(&path, usage);
         }
     }
-    if faults.needs("spec.signerName", &spec["signerName"]) {
-        faults.may_be_named("spec.signerName", &spec["signerName"], names::domain_prefixed_path);
-    }
+    signer_name(faults, &spec["signerName"]);
     let seconds = &spec["expirationSeconds"];
     if seconds.as_i64().is_some_and(|seconds| seconds < SECONDS_MIN) {
         faults.invalid(
@@ -154,6 +155,16 @@ fn request(faults: &mut Faults, value: &Value) {
         );
     }
     conditions(faults, &value["status"]["conditions"]);
+}
+
+/// Validates the name of a signer. Any qualified name with a domain is tolerated.
+fn signer_name(faults: &mut Faults, name: &Value) {
+    let check = |faults: &mut Faults| faults.needs_name("spec.signerName", name, names::signer_name);
+    if names::domain_prefixed_path(values::text(name)).is_empty() {
+        faults.tolerate(check);
+    } else {
+        check(faults);
+    }
 }
 
 fn conditions(faults: &mut Faults, conditions: &Value) {
@@ -235,7 +246,7 @@ fn bundle(faults: &mut Faults, value: &Value) {
             faults.invalid("metadata.name", &json!(name), detail);
         }
     } else {
-        faults.named("spec.signerName", signer, names::domain_prefixed_path(signer));
+        signer_name(faults, &spec["signerName"]);
         let prefix = format!("{}:", signer.replace('/', ":"));
         if !name.starts_with(&prefix) {
             let detail = format!("ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}");

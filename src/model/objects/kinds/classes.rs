@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::declaration::Declaration;
 use super::declaration::DefaultValue::Text;
 use super::pod::affinity;
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, names, text};
 
@@ -36,6 +37,7 @@ pub(super) static PRIORITY_CLASS: Declaration = Declaration {
 pub(super) static RUNTIME_CLASS: Declaration = Declaration {
     validate: Some(runtime),
     immutable: &["handler"],
+    tolerated: Some(tolerated::cluster::runtime_class),
     columns: &[NAME, Column::text("Handler", "How the runtime is called on nodes.").showing("handler"), AGE],
     requires_resource_version: true,
     creates_on_update: true,

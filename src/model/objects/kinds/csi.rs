@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::declaration::Declaration;
 use super::declaration::DefaultValue::{Flag, Text};
 use super::label_selector;
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME};
 use crate::quantity::Quantity;
 use crate::validation::{Faults, is_empty, list, names, text};
@@ -28,6 +29,7 @@ pub(super) static CSI_DRIVER: Declaration = Declaration {
     set_defaults: Some(set_defaults),
     validate: Some(driver),
     immutable: &["spec.attachRequired", "spec.volumeLifecycleModes"],
+    tolerated: Some(tolerated::storage::csi_driver),
     columns: &[
         NAME,
         Column::boolean("AttachRequired", "Whether volumes are attached first.")
@@ -54,6 +56,7 @@ pub(super) static CSI_DRIVER: Declaration = Declaration {
 
 pub(super) static CSI_NODE: Declaration = Declaration {
     validate: Some(node),
+    tolerated: Some(tolerated::storage::csi_node),
     columns: &[NAME, Column::integer("Drivers", "How many drivers run on the node.").counting("spec.drivers"), AGE],
     requires_resource_version: true,
     returns_deleted: true,
@@ -72,17 +75,6 @@ pub(super) static CSI_STORAGE_CAPACITY: Declaration = Declaration {
     ..Declaration::plain("storage.k8s.io", "v1", "CSIStorageCapacity", "csistoragecapacities")
 };
 
-const DRIVER_NAME_MAX: usize = 63;
-
-/// Validates the name of a driver: a domain, in lower or upper case.
-pub(super) fn driver_name(name: &str) -> Vec<String> {
-    let mut faults = names::dns_subdomain(&name.to_lowercase());
-    if name.len() > DRIVER_NAME_MAX {
-        faults.push(format!("must be no more than {DRIVER_NAME_MAX} bytes"));
-    }
-    faults
-}
-
 fn set_defaults(map: &mut Map<String, Value>) {
     if let Some(spec) = object(map.get_mut("spec"))
         && is_empty(spec.get("volumeLifecycleModes").unwrap_or(&Value::Null))
@@ -93,7 +85,6 @@ fn set_defaults(map: &mut Map<String, Value>) {
 
 fn driver(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
-    faults.may_be_named("metadata.name", &value["metadata"]["name"], driver_name);
     for key in ["attachRequired", "podInfoOnMount", "storageCapacity"] {
         if spec[key].is_null() {
             faults.required(&format!("spec.{key}"), "");
@@ -122,7 +113,7 @@ fn node(faults: &mut Faults, value: &Value) {
     let mut seen = HashSet::new();
     for (path, driver) in list("spec.drivers", &value["spec"]["drivers"]) {
         let at = |field: &str| format!("{path}.{field}");
-        faults.needs_name(&at("name"), &driver["name"], driver_name);
+        faults.needs_name(&at("name"), &driver["name"], names::driver_name);
         if !seen.insert(text(driver, "name")) {
             faults.duplicate(&at("name"), &driver["name"]);
         }

@@ -16,6 +16,9 @@ pub(super) const USER_METADATA: &[&str] = &["labels", "annotations", "finalizers
 /// Adds warnings about an accepted object. The second argument is the object that it replaces, if there is one.
 pub(crate) type Warn = fn(&mut Vec<String>, Option<&Value>, &Value);
 
+/// Adds the errors of an object. The second argument is the object that it replaces, if there is one.
+pub(crate) type Check = fn(&mut Faults, Option<&Value>, &Value);
+
 /// One built-in kind in one version.
 pub(crate) struct Declaration {
     /// API group; empty for the core group.
@@ -68,6 +71,10 @@ pub(crate) struct Declaration {
     /// Validates an update that leaves the spec as it is, in place of the two above: frequent updates of the status need
     /// not check a pod spec again.
     pub validate_without_spec: Option<fn(&mut Faults, &Value, &Value)>,
+    /// Further rules for writes through this version, which is not the stored one. The objects are in the stored one.
+    pub validate_version: Option<Check>,
+    /// Rules that only upstream enforces. The writer gets their errors as warnings.
+    pub tolerated: Option<Check>,
     /// Fields that no update may change.
     pub immutable: &'static [&'static str],
     /// Adds the warnings that the writer of an accepted object gets.
@@ -157,6 +164,8 @@ impl Declaration {
             validate: None,
             validate_update: None,
             validate_without_spec: None,
+            validate_version: None,
+            tolerated: None,
             immutable: &[],
             warn: None,
             deprecated: "",

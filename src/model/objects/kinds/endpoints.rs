@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::declaration::Declaration;
 use super::declaration::DefaultValue::Text;
+use super::tolerated;
 use crate::columns::{self, AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, objects, set_default};
@@ -48,6 +49,7 @@ pub(super) static ENDPOINT_SLICE: Declaration = Declaration {
         ports(faults, new);
     }),
     immutable: &["addressType"],
+    tolerated: Some(tolerated::network::endpoint_slice),
     columns: &[
         NAME,
         Column::text("AddressType", "Kind of the addresses.").showing("addressType"),
@@ -88,6 +90,10 @@ fn subsets(faults: &mut Faults, value: &Value) {
 }
 
 fn set_defaults(map: &mut Map<String, Value>) {
+    // This version of the API cannot write the field.
+    for endpoint in objects(map.get_mut("endpoints")) {
+        endpoint.remove("deprecatedTopology");
+    }
     for port in objects(map.get_mut("ports")) {
         // An empty name is valid, so only an absent one gets the default.
         if port.get("name").is_none_or(Value::is_null) {
@@ -112,7 +118,7 @@ fn endpoints(faults: &mut Faults, value: &Value) {
         }
         for (path, address) in list(&at("addresses"), &endpoint["addresses"]) {
             if kind == "FQDN" {
-                faults.needs_name(&path, address, names::dns_subdomain);
+                faults.needs_name(&path, address, |name| names::dns_subdomain(name.strip_suffix('.').unwrap_or(name)));
                 continue;
             }
             faults.common_address(&path, address);
@@ -123,14 +129,8 @@ fn endpoints(faults: &mut Faults, value: &Value) {
         }
         faults.may_be_named(&at("hostname"), &endpoint["hostname"], names::dns_label);
         faults.may_be_named(&at("nodeName"), &endpoint["nodeName"], names::dns_subdomain);
-        let topology = &endpoint["deprecatedTopology"];
-        faults.labels(&at("deprecatedTopology"), topology);
-        if topology.get("kubernetes.io/hostname").is_some() {
-            let detail = "may not be set directly, use nodeName and zone fields instead";
-            faults.invalid(&at("deprecatedTopology"), topology, detail);
-        }
         for (path, hint) in list(&at("hints.forZones"), &endpoint["hints"]["forZones"]) {
-            faults.needs_name(&format!("{path}.name"), &hint["name"], names::label_key);
+            faults.may_be_named(&format!("{path}.name"), &hint["name"], names::label_key);
         }
     }
 }
@@ -146,9 +146,6 @@ fn ports(faults: &mut Faults, value: &Value) {
             faults.duplicate(&format!("{path}.name"), &port["name"]);
         }
         faults.supported(&format!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
-        if !port["port"].is_null() {
-            faults.port(&format!("{path}.port"), &port["port"]);
-        }
         faults.may_be_named(&format!("{path}.appProtocol"), &port["appProtocol"], names::label_key);
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::declaration::{Conversion, Declaration};
 use crate::columns::{Column, NAME, since};
-use crate::validation::{Faults, text};
+use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, number, text_or};
 
 pub(super) static EVENT: Declaration = Declaration {
@@ -25,8 +25,8 @@ pub(super) static EVENT: Declaration = Declaration {
         "source",
         "type",
     ],
+    validate_name: names::path_segment,
     validate: Some(validate),
-    validate_update: Some(validate_update),
     columns: COLUMNS,
     cells: Some(cells),
     creates_on_update: true,
@@ -50,6 +50,10 @@ pub(super) static EVENTS_V1: Declaration = Declaration {
         ("reason", "reason"),
         ("type", "type"),
     ],
+    validate_version: Some(|faults, old, new| match old {
+        None => strict_create(faults, new),
+        Some(old) => strict_update(faults, old, new),
+    }),
     columns: COLUMNS,
     cells: Some(cells),
     creates_on_update: true,
@@ -85,7 +89,8 @@ fn rename(map: &mut Map<String, Value>, from: &str, to: &str) {
     }
 }
 
-/// An event is in the namespace of the object that it is about; events about cluster-scoped objects are in `default`.
+/// The rules of both APIs. An event without `eventTime` is in the namespace of the object that it is about; events about
+/// cluster-scoped objects are in `default`.
 fn validate(faults: &mut Faults, value: &Value) {
     let own = text(&value["metadata"], "namespace");
     let about = &value["involvedObject"];
@@ -93,8 +98,11 @@ fn validate(faults: &mut Faults, value: &Value) {
         "" if !matches!(own, "" | "default" | "kube-system") => {
             faults.invalid("involvedObject.namespace", &json!(""), "does not match event.namespace");
         }
+        "" if own == "kube-system" && value["eventTime"].is_null() => {
+            faults.tolerate(|faults| faults.required("involvedObject.namespace", "must match event.namespace"));
+        }
         "" => {}
-        namespace if namespace != own => {
+        namespace if namespace != own && value["eventTime"].is_null() => {
             faults.invalid("involvedObject.namespace", &about["namespace"], "does not match event.namespace");
         }
         _ => {}
@@ -113,30 +121,66 @@ fn validate(faults: &mut Faults, value: &Value) {
         if text(value, "message").len() > 1024 {
             faults.invalid("message", &json!(""), "can have at most 1024 characters");
         }
-    }
-    let kind = text(value, "type");
-    if !value["eventTime"].is_null() || !kind.is_empty() {
-        faults.one_of("type", &json!(kind), &["Normal", "Warning"]);
+        let reporter = &value["reportingComponent"];
+        faults.tolerate(|faults| faults.may_be_named("reportingComponent", reporter, names::label_key));
     }
 }
 
-fn validate_update(faults: &mut Faults, old: &Value, new: &Value) {
-    validate(faults, new);
-    if !old["eventTime"].is_null() {
-        for field in [
-            "involvedObject",
-            "reason",
-            "message",
-            "source",
-            "firstTimestamp",
-            "type",
-            "eventTime",
-            "action",
-            "related",
-        ] {
+/// The further rules of `events.k8s.io` for a new event.
+fn strict_create(faults: &mut Faults, event: &Value) {
+    faults.may_be_named("metadata.name", &event["metadata"]["name"], names::dns_subdomain);
+    if !event["eventTime"].is_null() || !is_empty(&event["type"]) {
+        faults.one_of("type", &json!(text(event, "type")), &["Normal", "Warning"]);
+    }
+    qualified_finalizers(faults, event);
+    faults.tolerate(|faults| {
+        faults.needs("eventTime", &event["eventTime"]);
+        series(faults, &event["series"]);
+        for (core, newer) in RENAMED {
+            if newer.starts_with("deprecated") && !is_empty(&event[core]) {
+                faults.forbidden(newer, "needs to be unset");
+            }
+        }
+    });
+}
+
+/// Through `events.k8s.io`, only the metadata and the series of an event may change.
+fn strict_update(faults: &mut Faults, old: &Value, new: &Value) {
+    const CONTENT: [&str; 9] =
+        ["involvedObject", "reason", "message", "source", "firstTimestamp", "type", "eventTime", "action", "related"];
+    let unchanged = |faults: &mut Faults, fields: &[&str]| {
+        for &field in fields {
             faults.immutable(field, &old[field], &new[field]);
         }
+    };
+    if old["eventTime"].is_null() {
+        faults.tolerate(|faults| unchanged(faults, &CONTENT));
+    } else {
+        unchanged(faults, &CONTENT);
     }
+    faults.brought_in(old, new, qualified_finalizers);
+    faults.tolerate(|faults| {
+        unchanged(faults, &["count", "lastTimestamp", "reportingComponent", "reportingInstance"]);
+        if old["series"] != new["series"] {
+            series(faults, &new["series"]);
+        }
+    });
+}
+
+fn qualified_finalizers(faults: &mut Faults, event: &Value) {
+    for (path, finalizer) in list("metadata.finalizers", &event["metadata"]["finalizers"]) {
+        faults.may_be_named(&path, finalizer, names::qualified_finalizer);
+    }
+}
+
+fn series(faults: &mut Faults, series: &Value) {
+    if series.is_null() {
+        return;
+    }
+    if number(&series["count"]) < 2 {
+        faults.invalid("series.count", &series["count"], "should be at least 2");
+    }
+    faults.needs("series.lastObservedTime", &series["lastObservedTime"]);
 }
 
 const COLUMNS: &[Column] = &[

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use super::declaration::{Declaration, USER_METADATA};
+use super::tolerated;
 use crate::columns::{AGE, CREATED_AT, Column, NAME};
 use crate::validation::{Faults, is_empty, names, text};
 use crate::values::{self, object, set_default};
@@ -35,6 +36,7 @@ pub(super) static API_SERVICE: Declaration = Declaration {
         }
     }),
     validate: Some(service),
+    tolerated: Some(tolerated::extensions::api_service),
     columns: &[
         NAME,
         Column::text("Service", "Who serves the group and version.").made(|object, _| {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::declaration::Declaration;
 use super::declaration::DefaultValue::Text;
+use super::tolerated;
 use crate::columns::{self, AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values;
@@ -27,6 +28,7 @@ pub(super) static INGRESS: Declaration = Declaration {
         }
     }),
     prepare_create: Some(|value| value["status"] = json!({"loadBalancer": {}})),
+    tolerated: Some(tolerated::network::ingress),
     columns: &[
         NAME,
         Column::text("Class", "Which class serves the ingress.").made(|object, _| json!(class_of(object))),
@@ -45,6 +47,7 @@ pub(super) static INGRESS_CLASS: Declaration = Declaration {
     defaults: &[("spec.parameters.scope", Text("Cluster"))],
     validate: Some(class),
     immutable: &["spec.controller"],
+    tolerated: Some(tolerated::network::ingress_class),
     columns: &[
         NAME,
         Column::text("Controller", "Who serves ingresses of the class.").showing("spec.controller"),
@@ -147,7 +150,7 @@ fn backend(faults: &mut Faults, path: &str, backend: &Value) {
             }
         }
         (false, true) => {
-            faults.needs_name(&format!("{path}.service.name"), &service["name"], names::dns_1035_label);
+            faults.needs_name(&format!("{path}.service.name"), &service["name"], names::dns_label);
             let port = &service["port"];
             match (is_empty(&port["name"]), port["number"].as_i64().unwrap_or(0) == 0) {
                 (false, false) => {

@@ -2,7 +2,7 @@
 //!
 //! Follows `pkg/apis/coordination/validation/validation.go`.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::declaration::Declaration;
 use crate::columns::{AGE, Column, NAME};
@@ -20,7 +20,4 @@ fn validate(faults: &mut Faults, lease: &Value) {
     let spec = &lease["spec"];
     faults.positive("spec.leaseDurationSeconds", &spec["leaseDurationSeconds"]);
     faults.not_negative("spec.leaseTransitions", &spec["leaseTransitions"]);
-    if spec["holderIdentity"] == "" {
-        faults.invalid("spec.holderIdentity", &json!(""), "must not be empty");
-    }
 }

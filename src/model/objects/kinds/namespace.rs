@@ -6,6 +6,7 @@
 use serde_json::{Map, Value, json};
 
 use super::declaration::{Declaration, Removal, Subresource};
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, list, names};
 use crate::values::{ensure_map, ensure_struct, object, set_default, set_or_remove};
@@ -22,6 +23,7 @@ pub(super) static NAMESPACE: Declaration = Declaration {
     prepare_update: Some(prepare_update),
     removal: Removal::AfterFinalize,
     deletes_collection: false,
+    tolerated: Some(tolerated::cluster::namespace),
     columns: &[NAME, Column::text("Status", "The status of the namespace").showing("status.phase"), AGE],
     ..Declaration::cluster("", "v1", "Namespace", "namespaces")
 };
@@ -67,9 +69,7 @@ fn validate(faults: &mut Faults, value: &Value) {
     for (path, finalizer) in list("spec.finalizers", &value["spec"]["finalizers"]) {
         let name = finalizer.as_str().unwrap_or("");
         faults.named(&path, name, names::label_key(name));
-        if !name.contains('/') && name != "kubernetes" {
-            faults.invalid(&path, finalizer, "name is neither a standard finalizer name nor is it fully qualified");
-        }
+        faults.named(&path, name, names::qualified_finalizer(name));
     }
     if value["metadata"]["deletionTimestamp"].is_null() && value["status"]["phase"] == "Terminating" {
         let detail = "may only be 'Active' if `deletionTimestamp` is empty";

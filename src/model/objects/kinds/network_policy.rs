@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::declaration::Declaration;
 use super::label_selector;
 use crate::columns::{AGE, Column, NAME};
-use crate::validation::{Faults, cidr, is_empty, list};
+use crate::validation::{Faults, cidr, is_empty, list, masked};
 use crate::values::{self, ensure_struct, objects, set_default};
 
 pub(super) static NETWORK_POLICY: Declaration = Declaration {
@@ -176,22 +176,9 @@ fn subnet(faults: &mut Faults, path: &str, value: &Value, accepted: &BTreeSet<&s
     let text = value.as_str()?;
     let (address, bits) = cidr(text)?;
     if !accepted.contains(text) {
-        if address.to_canonical() != address {
-            faults.invalid(path, value, "must not have an IPv4-mapped IPv6 address");
-        } else if masked(address, bits) != address {
-            faults.invalid(path, value, "must not have bits set beyond the prefix length");
-        }
+        faults.unambiguous_cidr(path, value);
     }
     Some((address, bits))
-}
-
-/// The address with only its first `bits`.
-fn masked(address: IpAddr, bits: u8) -> IpAddr {
-    let bits = u32::from(bits);
-    match address {
-        IpAddr::V4(v4) => IpAddr::V4((v4.to_bits() & !u32::MAX.checked_shr(bits).unwrap_or(0)).into()),
-        IpAddr::V6(v6) => IpAddr::V6((v6.to_bits() & !u128::MAX.checked_shr(bits).unwrap_or(0)).into()),
-    }
 }
 
 /// Upstream's warnings about CIDRs that are valid but not in their standard form.

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::declaration::{Declaration, Subresource};
 use super::pod::affinity::EFFECTS;
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME, since};
 use crate::quantity::Quantity;
 use crate::validation::{Faults, is_empty, list, names, text};
@@ -34,12 +35,20 @@ pub(super) static NODE: Declaration = Declaration {
     }),
     // A new node keeps its status: an agent registers itself in one write.
     prepare_create: Some(|_| {}),
+    tolerated: Some(tolerated::cluster::node),
     columns: COLUMNS,
     cells: Some(cells),
     ..Declaration::cluster("", "v1", "Node", "nodes")
 };
 
 fn set_defaults(map: &mut Map<String, Value>) {
+    // As upstream, `podCIDR` wins if the two fields disagree: older clients know only that one.
+    if let Some(spec) = object(map.get_mut("spec"))
+        && let Some(range) = spec.get("podCIDR").filter(|range| !is_empty(range)).cloned()
+        && spec.get("podCIDRs").is_none_or(|ranges| ranges[0] != range)
+    {
+        spec.insert("podCIDRs".into(), json!([range]));
+    }
     if let Some(status) = object(map.get_mut("status"))
         && !status.contains_key("allocatable")
         && let Some(capacity) = status.get("capacity").cloned()
@@ -58,16 +67,11 @@ fn validate(faults: &mut Faults, value: &Value) {
             }
         }
     }
-    let mut seen = HashSet::new();
-    for (path, address) in list("status.addresses", &value["status"]["addresses"]) {
-        if !seen.insert(address) {
-            faults.duplicate(&path, address);
-        }
-    }
 }
 
 fn validate_update(faults: &mut Faults, old: &Value, new: &Value) {
     validate(faults, new);
+    faults.unique("status.addresses", &new["status"]["addresses"], |address| address);
     let provider = &old["spec"]["providerID"];
     if !provider.is_null() && provider != "" && *provider != new["spec"]["providerID"] {
         faults.forbidden("spec.providerID", "node updates may not change providerID except from \"\" to valid");

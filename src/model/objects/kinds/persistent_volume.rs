@@ -7,12 +7,13 @@ use serde_json::{Map, Value, json};
 
 use super::declaration::Declaration;
 use super::declaration::DefaultValue::Text;
-use super::label_selector;
 use super::pod::{affinity, volumes, warnings};
+use super::tolerated;
+use super::{equality, label_selector};
 use crate::columns::{self, AGE, Column, NAME};
 use crate::quantity::Quantity;
 use crate::validation::{Faults, is_empty, list, names, present, text};
-use crate::values::{self, ensure_struct, set_default};
+use crate::values::{self, ensure_map, ensure_object, ensure_struct, objects, set_default, set_or_remove};
 
 const MODE: Column = Column::wide("VolumeMode", "Whether the volume is a file system or a block device.")
     .showing_or("spec.volumeMode", "<unset>");
@@ -51,6 +52,7 @@ pub(super) static PERSISTENT_VOLUME: Declaration = Declaration {
         let born = value["metadata"]["creationTimestamp"].clone();
         value["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": born});
     }),
+    tolerated: Some(tolerated::storage::volume),
     columns: &[
         NAME,
         Column::text("Capacity", "Size of the volume.")
@@ -90,6 +92,7 @@ pub(super) static PERSISTENT_VOLUME_CLAIM: Declaration = Declaration {
         warnings::claim(warnings, "spec", &claim["spec"]);
     }),
     prepare_create: Some(|value| value["status"] = json!({"phase": "Pending"})),
+    tolerated: Some(tolerated::storage::claim),
     columns: &[
         NAME,
         Column::text("Status", "Whether the claim is bound.").made(|object, _| json!(phase(object))),
@@ -141,10 +144,19 @@ fn data_sources(map: &mut Map<String, Value>) {
     let Some(spec) = map.get_mut("spec").and_then(Value::as_object_mut) else { return };
     let of = |spec: &Map<String, Value>, key: &str| spec.get(key).filter(|source| source.is_object()).cloned();
     match (of(spec, "dataSource"), of(spec, "dataSourceRef")) {
+        (Some(old), None) if is_placeholder(&old) => drop(spec.remove("dataSource")),
         (Some(old), None) => drop(spec.insert("dataSourceRef".into(), old)),
         (None, Some(new)) if is_empty(&new["namespace"]) => drop(spec.insert("dataSource".into(), new)),
         _ => {}
     }
+}
+
+/// Whether a `dataSource` names nothing, as `{}`. Upstream drops every source that is no claim or snapshot. Barque keeps
+/// one with a name, because the claim would silently get an empty volume.
+fn is_placeholder(source: &Value) -> bool {
+    let kind = (text(source, "apiGroup"), text(source, "kind"));
+    is_empty(&source["name"])
+        && !matches!(kind, ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"))
 }
 
 fn access(faults: &mut Faults, path: &str, modes: &Value) {
@@ -247,7 +259,8 @@ fn source(faults: &mut Faults, path: &str, kind: &str, spec: &Value) {
 
 fn volume_changed(faults: &mut Faults, old: &Value, new: &Value) {
     volume(faults, new);
-    let (before, after) = (&old["spec"], &new["spec"]);
+    let after = &new["spec"];
+    let before = &with_allowed_changes(&old["spec"], after);
     let own =
         |spec: &Value| sources(spec).into_iter().map(|key| (key.to_owned(), spec[key].clone())).collect::<Map<_, _>>();
     if own(before) != own(after) {
@@ -258,6 +271,36 @@ fn volume_changed(faults: &mut Faults, old: &Value, new: &Value) {
     if !before["nodeAffinity"].is_null() && before["nodeAffinity"] != after["nodeAffinity"] {
         faults.invalid("spec.nodeAffinity", &after["nodeAffinity"], "field is immutable");
     }
+}
+
+/// Deprecated labels of nodes, and their successors.
+const RENAMED_LABELS: [(&str, &str); 5] = [
+    ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
+    ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
+    ("beta.kubernetes.io/os", "kubernetes.io/os"),
+    ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+    ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+];
+
+/// The old spec of a volume with the changes that its immutable fields allow: a first secret for expansion, and the
+/// successors of deprecated labels.
+fn with_allowed_changes(before: &Value, after: &Value) -> Value {
+    const SECRET: &str = "controllerExpandSecretRef";
+    let mut spec = before.clone();
+    if before["csi"].is_object() && before["csi"][SECRET].is_null() {
+        set_or_remove(ensure_map(&mut spec, "csi"), SECRET, after["csi"][SECRET].clone());
+    }
+    let new_terms = values::list(&after["nodeAffinity"]["required"]["nodeSelectorTerms"]);
+    for (term, new_term) in objects(spec.pointer_mut("/nodeAffinity/required/nodeSelectorTerms")).zip(new_terms) {
+        let new_expressions = values::list(&new_term["matchExpressions"]);
+        for (expression, new_expression) in objects(term.get_mut("matchExpressions")).zip(new_expressions) {
+            let new_key = text(new_expression, "key");
+            if expression.get("key").is_some_and(|key| RENAMED_LABELS.contains(&(values::text(key), new_key))) {
+                expression.insert("key".into(), json!(new_key));
+            }
+        }
+    }
+    spec
 }
 
 fn claim(faults: &mut Faults, value: &Value) {
@@ -292,34 +335,43 @@ pub(super) fn claim_spec(faults: &mut Faults, path: &str, spec: &Value) {
 fn claim_changed(faults: &mut Faults, old: &Value, new: &Value) {
     claim(faults, new);
     let (before, after) = (&old["spec"], &new["spec"]);
-    let mut settled = after.clone();
-    let bound = old["status"]["phase"] == "Bound";
-    if is_empty(&before["volumeName"])
-        && let Some(map) = settled.as_object_mut()
-    {
-        // Binding sets the name of the volume, and a default class may be set after creation.
-        map.remove("volumeName");
-        if is_empty(&before["storageClassName"]) {
-            map.remove("storageClassName");
+    let old_annotation = &old["metadata"]["annotations"][CLASS];
+    let class = &after["storageClassName"];
+    let gains_class = before["storageClassName"].is_null() && (old_annotation.is_null() || old_annotation == class);
+    let has_volume = !is_empty(&before["volumeName"]);
+    let is_bound = old["status"]["phase"] == "Bound";
+    let mut allowed = before.clone();
+    for (key, may_change) in [
+        ("volumeName", !has_volume),
+        ("storageClassName", gains_class || (!has_volume && is_empty(&before["storageClassName"]))),
+        ("resources", is_bound),
+        ("volumeAttributesClassName", is_bound),
+    ] {
+        if may_change {
+            set_or_remove(ensure_object(&mut allowed), key, after[key].clone());
         }
     }
-    let mutable: &[&str] = if bound { &["resources", "volumeAttributesClassName"] } else { &[] };
-    let mut compared = before.clone();
-    if is_empty(&before["volumeName"])
-        && is_empty(&before["storageClassName"])
-        && let Some(map) = compared.as_object_mut()
-    {
-        map.remove("storageClassName");
+    if !equality::is_equal("k8s.io.api.core.v1.PersistentVolumeClaimSpec", &allowed, after) {
+        let detail = "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n";
+        faults.forbidden("spec", detail);
     }
-    let detail =
-        "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n";
-    faults.settled("spec", &compared, &settled, mutable, detail);
+    faults.tolerate(|faults| {
+        faults.immutable("spec.resources.limits", &before["resources"]["limits"], &after["resources"]["limits"]);
+        if !gains_class {
+            faults.immutable("spec.storageClassName", &before["storageClassName"], class);
+        }
+        // The annotation may be replaced by the field.
+        let annotation = &new["metadata"]["annotations"][CLASS];
+        if !(gains_class && annotation.is_null()) {
+            faults.immutable(&format!("metadata.annotations[{CLASS}]"), old_annotation, annotation);
+        }
+    });
     let amount = |spec: &Value| Quantity::from_value(&spec["resources"]["requests"]["storage"]).ok();
     if let (Some(had), Some(wants)) = (amount(before), amount(after))
         && wants < had
     {
         let least = Quantity::from_value(&old["status"]["capacity"]["storage"]).ok();
-        if least.is_none_or(|least| wants <= least) {
+        if least.is_some_and(|least| wants <= least) {
             let detail = "field can not be less than status.capacity";
             faults.forbidden("spec.resources.requests.storage", detail);
         }

@@ -18,7 +18,7 @@ pub(super) static RESOURCE_QUOTA: Declaration = Declaration {
     short_names: &["quota"],
     status: true,
     validate: Some(quota),
-    immutable: &["spec.scopes"],
+    validate_update: Some(quota_changed),
     columns: &[
         NAME,
         Column::text("Request", "What is used and allowed of requests.").made(|object, _| json!(used(object, false))),
@@ -92,6 +92,15 @@ fn quota(faults: &mut Faults, value: &Value) {
     }
     for key in ["hard", "used"] {
         counted(faults, &format!("status.{key}"), &value["status"][key]);
+    }
+}
+
+fn quota_changed(faults: &mut Faults, old: &Value, new: &Value) {
+    quota(faults, new);
+    let before: HashSet<&Value> = values::list(&old["spec"]["scopes"]).iter().collect();
+    let after: HashSet<&Value> = values::list(&new["spec"]["scopes"]).iter().collect();
+    if before != after {
+        faults.invalid("spec.scopes", &new["spec"]["scopes"], "field is immutable");
     }
 }
 
@@ -209,12 +218,18 @@ fn bounds(faults: &mut Faults, path: &str, item: &Value) {
             if ratio.to_f64() < 1.0 {
                 faults.invalid(&path, &shown, format!("ratio {ratio} is less than 1"));
             }
-            if let (Some(least), Some(most)) = (amount("min"), amount("max"))
-                && least.sign() > 0
-                && ratio.to_f64() > most.to_f64() / least.to_f64()
-            {
-                let widest = most.to_f64() / least.to_f64();
-                faults.invalid(&path, &shown, format!("ratio {ratio} is greater than max/min = {widest:.6}"));
+            if let (Some(least), Some(most)) = (amount("min"), amount("max")) {
+                // In thousandths, because 0.3 / 0.1 is less than 3 in floating point.
+                let thousandths = |amount: Quantity| (amount.rounded_to_milli().to_f64() * 1000.0).round();
+                let widest = thousandths(most) / thousandths(least);
+                if ratio.to_f64() > widest {
+                    let detail = format!("ratio {ratio} is greater than max/min = {widest:.6}");
+                    if least.sign() > 0 && ratio.to_f64() > most.to_f64() / least.to_f64() {
+                        faults.invalid(&path, &shown, detail);
+                    } else {
+                        faults.tolerate(|faults| faults.invalid(&path, &shown, detail));
+                    }
+                }
             }
         }
         if let (Some(limit), Some(request)) = (amount("default"), amount("defaultRequest"))

@@ -236,7 +236,9 @@ fn configs(faults: &mut Faults, path: &str, configs: &Value) {
             faults.required(&format!("{path}.opaque"), "");
             continue;
         }
-        faults.needs_name(&format!("{path}.opaque.driver"), &config["opaque"]["driver"], names::dns_subdomain);
+        faults.needs_name(&format!("{path}.opaque.driver"), &config["opaque"]["driver"], |name| {
+            names::dns_subdomain(&name.to_lowercase())
+        });
         if !config["opaque"]["parameters"].is_object() {
             faults.required(&format!("{path}.opaque.parameters"), "");
         }
@@ -245,7 +247,7 @@ fn configs(faults: &mut Faults, path: &str, configs: &Value) {
 
 fn slice(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
-    faults.needs_name("spec.driver", &spec["driver"], names::dns_subdomain);
+    faults.needs_name("spec.driver", &spec["driver"], |name| names::dns_subdomain(&name.to_lowercase()));
     faults.needs("spec.pool.name", &spec["pool"]["name"]);
     for part in text(&spec["pool"], "name").split('/').filter(|part| !part.is_empty()) {
         faults.named("spec.pool.name", part, names::dns_subdomain(part));

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::declaration::DefaultValue::Text;
 use super::declaration::{Declaration, Subresource};
+use super::tolerated;
 use crate::columns::{self, AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values::{self, ensure_map, ensure_struct, object, objects, set_default, set_or_remove};
@@ -20,7 +21,7 @@ pub(super) static SERVICE: Declaration = Declaration {
     status: true,
     subresources: &[Subresource::proxy("ServiceProxyOptions")],
     selectable_fields: &["spec.clusterIP", "spec.type"],
-    validate_name: names::dns_1035_label,
+    validate_name: names::dns_label,
     defaults: &[
         ("spec.sessionAffinity", Text("None")),
         ("spec.type", Text("ClusterIP")),
@@ -32,9 +33,12 @@ pub(super) static SERVICE: Declaration = Declaration {
     warn: Some(|warnings, _, service| warn(warnings, service)),
     prepare_create: Some(|value| {
         value["status"] = json!({"loadBalancer": {}});
-        mirror_addresses(ensure_map(value, "spec"));
+        let spec = ensure_map(value, "spec");
+        mirror_addresses(spec);
+        drop_routing_of_external_name(spec);
     }),
     prepare_update: Some(prepare_update),
+    tolerated: Some(tolerated::network::service),
     columns: &[
         NAME,
         Column::text("Type", "How the service is exposed.").showing("spec.type"),
@@ -76,6 +80,10 @@ fn set_defaults(map: &mut Map<String, Value>) {
             if target.is_null() || *target == 0 || *target == "" {
                 *target = same;
             }
+        }
+        // Upstream stores the spaces. Agents of 0.4.0 would skip such a range, and so might admit everybody.
+        for range in spec.get_mut("loadBalancerSourceRanges").and_then(Value::as_array_mut).into_iter().flatten() {
+            *range = json!(values::text(range).trim());
         }
         let kind = spec.get("type").and_then(Value::as_str).unwrap_or("").to_owned();
         let outside = matches!(kind.as_str(), "LoadBalancer" | "NodePort")
@@ -173,12 +181,31 @@ fn prepare_update(old: &Value, new: &mut Value) {
             }
         }
     }
-    if before["type"] != after["type"]
-        && matches!(text(&after, "type"), "ClusterIP" | "ExternalName")
-        && is_empty(&after["externalIPs"])
-        && before["externalTrafficPolicy"] == after["externalTrafficPolicy"]
-    {
+    if is_exposed(before) && !is_exposed(&after) && before["externalTrafficPolicy"] == after["externalTrafficPolicy"] {
         spec.remove("externalTrafficPolicy");
+    }
+    drop_routing_of_external_name(spec);
+}
+
+/// Whether clients outside of the cluster can reach the Service.
+fn is_exposed(spec: &Value) -> bool {
+    match text(spec, "type") {
+        "LoadBalancer" | "NodePort" => true,
+        "ClusterIP" => !is_empty(&spec["externalIPs"]),
+        _ => false,
+    }
+}
+
+/// Removes the fields that mean nothing for an ExternalName Service, so that no node port is allocated or opened for it.
+fn drop_routing_of_external_name(spec: &mut Map<String, Value>) {
+    if spec.get("type").is_none_or(|kind| kind != "ExternalName") {
+        return;
+    }
+    if spec.get("internalTrafficPolicy").is_some_and(|policy| policy == "Cluster" || policy == "Local") {
+        spec.remove("internalTrafficPolicy");
+    }
+    for port in objects(spec.get_mut("ports")) {
+        port.remove("nodePort");
     }
 }
 
@@ -300,17 +327,13 @@ fn service_ports(faults: &mut Faults, spec: &Value, kind: &str) {
         faults.supported(&format!("{path}.protocol"), &port["protocol"], &["SCTP", "TCP", "UDP"]);
         faults.port_or_name(&format!("{path}.targetPort"), &port["targetPort"]);
         faults.may_be_named(&format!("{path}.appProtocol"), &port["appProtocol"], names::label_key);
-        if kind == "LoadBalancer" && port["port"] == 10250 {
-            let detail = "may not expose port 10250 externally since it is used by kubelet";
-            faults.invalid(&format!("{path}.port"), &port["port"], detail);
-        }
         let key = (text(port, "protocol"), port["port"].as_i64());
         if !numbered.insert(key) {
             faults.duplicate(&path, &json!({"port": port["port"], "protocol": port["protocol"]}));
         }
         let on_node = port["nodePort"].as_i64().unwrap_or(0);
         if on_node != 0 {
-            if matches!(kind, "ClusterIP" | "ExternalName") {
+            if kind == "ClusterIP" {
                 faults.forbidden(&format!("{path}.nodePort"), format!("may not be used when `type` is '{kind}'"));
             }
             faults.port(&format!("{path}.nodePort"), &port["nodePort"]);
@@ -382,8 +405,7 @@ fn traffic(faults: &mut Faults, spec: &Value, kind: &str) {
         }
     }
     faults.may_be_named("spec.loadBalancerClass", &spec["loadBalancerClass"], names::label_key);
-    let outside =
-        matches!(kind, "LoadBalancer" | "NodePort") || (kind == "ClusterIP" && !is_empty(&spec["externalIPs"]));
+    let outside = is_exposed(spec);
     if !is_empty(&spec["externalTrafficPolicy"]) && !outside {
         let detail = "may only be set for externally-accessible services";
         faults.invalid("spec.externalTrafficPolicy", &spec["externalTrafficPolicy"], detail);

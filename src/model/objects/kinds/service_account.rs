@@ -1,12 +1,12 @@
 //! ServiceAccounts.
 //!
-//! Follows `pkg/apis/core/validation/validation.go`.
+//! Follows `pkg/registry/core/serviceaccount/strategy.go`.
 
 use serde_json::Value;
 
 use super::declaration::{Declaration, Subresource};
 use crate::columns::{AGE, NAME};
-use crate::validation::{Faults, list, names, text};
+use crate::values::objects;
 
 pub(super) static SERVICE_ACCOUNT: Declaration = Declaration {
     short_names: &["sa"],
@@ -17,7 +17,8 @@ pub(super) static SERVICE_ACCOUNT: Declaration = Declaration {
         kind: "TokenRequest",
         verbs: &["create"],
     }],
-    validate: Some(validate),
+    prepare_create: Some(keep_secret_names),
+    prepare_update: Some(|_, new| keep_secret_names(new)),
     warn: Some(|warnings, _, account| {
         const ENFORCED: &str = "kubernetes.io/enforce-mountable-secrets";
         if !account["metadata"]["annotations"][ENFORCED].is_null() {
@@ -30,11 +31,9 @@ pub(super) static SERVICE_ACCOUNT: Declaration = Declaration {
     ..Declaration::plain("", "v1", "ServiceAccount", "serviceaccounts")
 };
 
-fn validate(faults: &mut Faults, value: &Value) {
-    for (path, secret) in list("secrets", &value["secrets"]) {
-        let name = text(secret, "name");
-        if !name.is_empty() {
-            faults.named(&format!("{path}.name"), name, names::dns_subdomain(name));
-        }
+/// Reduces the references to Secrets to their names.
+fn keep_secret_names(account: &mut Value) {
+    for secret in objects(account.get_mut("secrets")) {
+        secret.retain(|key, _| key == "name");
     }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::declaration::DefaultValue::Text;
 use super::declaration::{Declaration, USER_METADATA};
+use super::tolerated;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values;
@@ -29,6 +30,7 @@ pub(super) static STORAGE_CLASS: Declaration = Declaration {
         }
         faults.immutable("volumeBindingMode", &old["volumeBindingMode"], &new["volumeBindingMode"]);
     }),
+    tolerated: Some(tolerated::storage::class),
     columns: &[
         NAME.made(|object, _| json!(name_and_default(object, "storageclass.kubernetes.io/is-default-class"))),
         Column::text("Provisioner", "Who makes the volumes.").showing("provisioner"),
@@ -66,6 +68,7 @@ pub(super) static VOLUME_ATTACHMENT: Declaration = Declaration {
     validate: Some(attachment),
     immutable: &["spec"],
     prepare_create: Some(|value| value["status"] = json!({"attached": false})),
+    tolerated: Some(tolerated::storage::attachment),
     columns: &[
         NAME,
         Column::text("Attacher", "Who attaches.").showing("spec.attacher"),
@@ -134,13 +137,13 @@ fn parameters(faults: &mut Faults, parameters: &Value, needed: bool) {
 }
 
 fn attributes(faults: &mut Faults, value: &Value) {
-    faults.needs_name("driverName", &value["driverName"], super::csi::driver_name);
+    faults.needs_name("driverName", &value["driverName"], |name| names::label_key(&name.to_lowercase()));
     parameters(faults, &value["parameters"], true);
 }
 
 fn attachment(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
-    faults.needs_name("spec.attacher", &spec["attacher"], super::csi::driver_name);
+    faults.needs_name("spec.attacher", &spec["attacher"], names::driver_name);
     faults.needs_name("spec.nodeName", &spec["nodeName"], names::dns_subdomain);
     let source = &spec["source"];
     match (is_empty(&source["persistentVolumeName"]), source["inlineVolumeSpec"].is_null()) {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{metadata_of, prepare_update};
-use crate::values::number;
+use crate::values::{ensure_map, number, set_or_remove};
 use crate::{Cause, Kind, Status, conditions, validation};
 
 /// As [`prepare_update`]. Also refuses to begin or change a deletion, and counts some metadata in the generation.
@@ -34,6 +34,20 @@ pub fn prepare_client_update(
     }
     count_metadata(kind, old, new, subresource);
     Ok(())
+}
+
+/// Keeps the `lastPhaseTransitionTime` of a PersistentVolume up to date, unless the client sets it.
+pub fn set_phase_time(kind: &Kind, old: &Value, new: &mut Value, now: impl FnOnce() -> String) {
+    const TIME: &str = "lastPhaseTransitionTime";
+    if !kind.group.is_empty() || kind.kind != "PersistentVolume" {
+        return;
+    }
+    let before = &old["status"];
+    let after = &new["status"];
+    if after[TIME].is_null() || after[TIME] == before[TIME] {
+        let time = if after["phase"] == before["phase"] { before[TIME].clone() } else { Value::from(now()) };
+        set_or_remove(ensure_map(new, "status"), TIME, time);
+    }
 }
 
 /// Increases the generation of a Deployment whose annotations have changed, and of an EndpointSlice whose labels have.

@@ -46,11 +46,27 @@ pub fn strategic_message(message: &str, original: &Value, patch: &Value) -> Resu
     };
     let message = fields::message(message);
     let shape = message.map_or(Shape::Free, Shape::Message);
-    let mut merged = merge_map(before.clone(), changes.clone(), shape).map_err(Status::bad_request)?;
+    let mut changes = changes.clone();
+    changes.values_mut().for_each(floats_to_integers);
+    let mut merged = merge_map(before.clone(), changes, shape).map_err(Status::bad_request)?;
     if let Some(message) = message {
         kubectl_apply::keep_apart(message, original, patch, &mut merged)?;
     }
     Ok(Value::Object(merged))
+}
+
+/// Turns `1.0` and `1e+06` into integers. Upstream accepts them for integer fields in this kind of patch.
+fn floats_to_integers(value: &mut Value) {
+    match value {
+        Value::Object(map) => map.values_mut().for_each(floats_to_integers),
+        Value::Array(items) => items.iter_mut().for_each(floats_to_integers),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < 1e18) {
+                *value = Value::from(whole as i64);
+            }
+        }
+        _ => {}
+    }
 }
 
 /// The type of an object, from which the merge strategies of its fields follow.

@@ -38,16 +38,19 @@ pub(super) fn update(faults: &mut Faults, kind: &Kind, old: &Value, new: &Value)
     common(faults, kind, new);
 }
 
-/// Standard finalizers, which have no domain.
-const FINALIZERS: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
-
 /// Groups that allow any finalizer, because upstream validates their metadata separately.
-const FREE: [&str; 5] =
-    ["admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io", "coordination.k8s.io", "policy"];
+const FREE: [&str; 6] = [
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "coordination.k8s.io",
+    "node.k8s.io",
+    "policy",
+];
 
-/// Whether finalizers need no domain: in the groups above, and for custom resources.
+/// Whether finalizers need no domain: in the groups above, for Events and for custom resources.
 fn allows_any_finalizer(kind: &Kind) -> bool {
-    FREE.contains(&&*kind.group) || crate::kind::by_resource(&kind.resource()).is_none()
+    FREE.contains(&&*kind.group) || kind.kind == "Event" || crate::kind::by_resource(&kind.resource()).is_none()
 }
 
 /// Labels, annotations, owners and finalizers.
@@ -55,13 +58,17 @@ fn common(faults: &mut Faults, kind: &Kind, metadata: &Value) {
     faults.not_negative("metadata.generation", &metadata["generation"]);
     faults.labels("metadata.labels", &metadata["labels"]);
     faults.annotations("metadata.annotations", &metadata["annotations"]);
+    let prefix = text(metadata, "generateName");
+    if prefix == "-" || prefix.ends_with('.') {
+        faults.tolerate(|faults| faults.named("metadata.generateName", prefix, (kind.declared.validate_name)(prefix)));
+    }
     owners(faults, &metadata["ownerReferences"]);
     let mut held = [false; 2];
     for (path, finalizer) in list("metadata.finalizers", &metadata["finalizers"]) {
         let name = finalizer.as_str().unwrap_or("");
         let wrong = names::label_key(name);
-        if wrong.is_empty() && !name.contains('/') && !FINALIZERS.contains(&name) && !allows_any_finalizer(kind) {
-            faults.invalid(&path, finalizer, "name is neither a standard finalizer name nor is it fully qualified");
+        if wrong.is_empty() && !name.contains('/') && !allows_any_finalizer(kind) {
+            faults.named(&path, name, names::qualified_finalizer(name));
         }
         faults.named("metadata.finalizers", name, wrong);
         held[0] |= name == "orphan";
@@ -89,6 +96,11 @@ fn owners(faults: &mut Faults, owners: &Value) {
             if text(owner, key).is_empty() {
                 faults.invalid(&format!("{PATH}.{key}"), &json!(""), detail);
             }
+        }
+        let version = text(owner, "apiVersion").split_once('/').map(|(_, version)| version);
+        if version.is_some_and(|version| version.is_empty() || version.contains('/')) {
+            let path = format!("{PATH}.apiVersion");
+            faults.tolerate(|faults| faults.invalid(&path, &owner["apiVersion"], "must be GROUP/VERSION or VERSION"));
         }
         if (text(owner, "apiVersion"), text(owner, "kind")) == ("v1", "Event") {
             faults.invalid(PATH, owner, "/v1, Kind=Event is disallowed from being an owner");

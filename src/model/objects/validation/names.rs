@@ -55,7 +55,7 @@ pub fn dns_search_domain(name: &str) -> Vec<String> {
     if faults.is_empty() { length(name, SUBDOMAIN_MAX, CHARACTERS) } else { faults }
 }
 
-/// An RFC 1035 label, which starts with a letter, for names of services: they become host names.
+/// An RFC 1035 label, which starts with a letter.
 pub fn dns_1035_label(name: &str) -> Vec<String> {
     let mut faults = length(name, LABEL_MAX, CHARACTERS);
     if !is_dns_label(name) || !name.starts_with(|letter: char| letter.is_ascii_lowercase()) {
@@ -116,7 +116,25 @@ pub fn domain_and_http_path(name: &str) -> Vec<String> {
     }
 }
 
-/// A qualified name with a domain, as names of signers are.
+/// The name of a signer of certificates: a domain, `/`, and names that are joined by dots.
+pub fn signer_name(name: &str) -> Vec<String> {
+    // Room for a domain, a namespace and the name of an object.
+    let mut faults = length(name, 2 * SUBDOMAIN_MAX + LABEL_MAX + 2, CHARACTERS);
+    match name.split_once('/') {
+        Some((domain, path)) if domain.contains('.') && is_dns_subdomain(path) => faults.extend(dns_subdomain(domain)),
+        _ => faults.push("must be a fully qualified domain and path of the form 'example.com/signer-name'".into()),
+    }
+    faults
+}
+
+/// The name of a driver of volumes or devices: a short domain, in lower or upper case.
+pub fn driver_name(name: &str) -> Vec<String> {
+    let mut faults = dns_subdomain(&name.to_lowercase());
+    faults.extend(length(name, LABEL_MAX, BYTES));
+    faults
+}
+
+/// A qualified name with a domain.
 pub fn domain_prefixed_path(name: &str) -> Vec<String> {
     if name.contains('/') {
         label_key(name)
@@ -156,6 +174,14 @@ pub fn label_key(key: &str) -> Vec<String> {
         faults.push(format!("name part {NAME}"));
     }
     faults
+}
+
+/// A finalizer with a domain, or one of the standard ones. Its syntax is that of [`label_key`].
+pub fn qualified_finalizer(name: &str) -> Vec<String> {
+    if name.contains('/') || matches!(name, "foregroundDeletion" | "kubernetes" | "orphan") {
+        return Vec::new();
+    }
+    vec!["name is neither a standard finalizer name nor is it fully qualified".into()]
 }
 
 /// The value of a label; may be empty.

@@ -21,7 +21,7 @@ fn sample_objects_of_every_kind_pass_validation() {
 #[test]
 fn invalid_objects_are_rejected_with_the_field_path_and_reason() {
     let rows: Vec<(&str, Value, &[&str])> = vec![
-        ("Service", json!({"metadata": {"name": "1a"}}), &["metadata.name: Invalid value: \"1a\": a DNS-1035 label"]),
+        ("Service", json!({"metadata": {"name": "a.b"}}), &["metadata.name: Invalid value: \"a.b\": must not contain"]),
         ("Service", json!({"spec": {"ports": null}}), &["spec.ports: Required value"]),
         ("Service", json!({"spec": {"type": "Other"}}), &["spec.type: Unsupported value: \"Other\""]),
         (

@@ -12,7 +12,9 @@ mod round_trip;
 pub(crate) mod samples;
 mod strategy;
 mod tables;
+mod tolerated;
 mod warnings;
+mod workload_updates;
 
 use serde_json::Value;
 

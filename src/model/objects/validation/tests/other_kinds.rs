@@ -156,7 +156,6 @@ fn invalid_config_maps_and_secrets_and_changes_to_immutable_fields_are_rejected(
             named(json!({"type": "kubernetes.io/basic-auth"})),
             vec!["data[username]: Required value", "data[password]: Required value"],
         ),
-        ("ServiceAccount", named(json!({"secrets": [{"name": "A"}]})), vec!["secrets[0].name: Invalid value: \"A\""]),
         (
             "Lease",
             named(json!({"spec": {"leaseDurationSeconds": 0, "leaseTransitions": -1}})),
@@ -183,7 +182,6 @@ fn invalid_config_maps_and_secrets_and_changes_to_immutable_fields_are_rejected(
                 "reportingInstance: Required value",
                 "action: Required value",
                 "reason: Required value",
-                "type: Unsupported value: \"Odd\"",
             ],
         ),
         (
