@@ -4,6 +4,25 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::Error;
 
+/// The jumps of the wall clock, for a decision that depends on the age of timestamps.
+#[derive(Clone, Copy)]
+pub struct Jumps<'a> {
+    /// The time just after the last jump.
+    pub last: Timestamp,
+    /// Moves a timestamp by the jumps since it was written.
+    pub corrected: &'a (dyn Fn(Timestamp) -> Timestamp + Sync),
+}
+
+impl Jumps<'_> {
+    /// The clock has never jumped.
+    pub const NONE: Self = Self { last: Timestamp::MIN, corrected: &|stamp| stamp };
+}
+
+/// Whether a recorded time is so far in the future that a clock was or is wrong. Such a time must delay nothing.
+pub fn is_ahead(time: Timestamp, now: Timestamp) -> bool {
+    time.duration_since(now) > SignedDuration::from_mins(10)
+}
+
 /// `Time`: `2026-07-24T08:00:00Z`, cut to the second.
 pub fn format(time: Timestamp) -> String {
     format!("{time:.0}")

@@ -5,6 +5,7 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use access_model::dashboard::Dashboard;
 use access_model::{Authentication, Record, Revocation, Session, digest};
@@ -70,7 +71,14 @@ impl Revocations {
     pub fn revoked(&self, proof: Option<&Proof>) -> BoxFuture<'static, ()> {
         let Some(proof) = proof.cloned() else { return std::future::pending().boxed() };
         let (store, mut changes) = (self.store.clone(), self.channel(&digest(proof.user())).subscribe());
-        Box::pin(async move { while proof.check(&store.shared()).is_ok() && changes.changed().await.is_ok() {} })
+        Box::pin(async move {
+            while proof.check(&store.shared()).is_ok() {
+                tokio::select! {
+                    changed = changes.changed() => if changed.is_err() { return },
+                    () = session_end(&proof) => {}
+                }
+            }
+        })
     }
 
     /// Withholds a response if the credential was revoked since the revision at which it was `checked`, and makes a stream
@@ -95,6 +103,14 @@ impl Revocations {
         }
         Guarded(Some((body, self.revoked(proof)))).boxed_unsync()
     }
+}
+
+/// Waits until a session may have expired, and forever for other credentials. After an outage the leader deletes the
+/// session's record later than that.
+async fn session_end(proof: &Proof) {
+    let Proof::Session(session) = proof else { return std::future::pending().await };
+    let left = Duration::try_from(session.expires.duration_since(base::clock::now())).unwrap_or_default();
+    tokio::time::sleep(left.clamp(Duration::from_secs(1), Duration::from_hours(1))).await;
 }
 
 /// A body, and the revocation that ends it.

@@ -9,4 +9,4 @@ mod validity;
 mod tests;
 
 pub use members::RevokedMembers;
-pub use validity::{Proof, SESSION_ENDED, authentication, dashboard, revocation_of};
+pub use validity::{Proof, SESSION_ENDED, authentication, dashboard, is_revoked_after, revocation_of};

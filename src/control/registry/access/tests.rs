@@ -78,6 +78,26 @@ fn order_of_the_log_decides_for_recorded_credentials_and_the_time_of_issue_for_o
 }
 
 #[test]
+fn revocation_from_a_clock_that_was_ahead_spares_only_what_the_leader_signs_later() {
+    let state = &mut State::default();
+    let issued = base::clock::now();
+    let [earlier, used, signed] = ["1", "2", "3"].map(|serial| Certificate {
+        serial: serial.into(),
+        user: "a".into(),
+        issued,
+        ..Default::default()
+    });
+    put(state, &KnownCertificate { certificate: earlier.clone(), first_used_from: None });
+    put(state, &Revocation { user: "a".into(), at: issued + Duration::from_hours(20_000), ..Revocation::default() });
+    put(state, &KnownCertificate { certificate: used.clone(), first_used_from: Some([127, 0, 0, 1].into()) });
+    put(state, &KnownCertificate { certificate: signed.clone(), first_used_from: None });
+    assert_eq!(Proof::Certificate(signed.into()).check(state), Ok(()));
+    for refused in [earlier, used] {
+        assert!(Proof::Certificate(refused.into()).check(state).unwrap_err().contains("repeat `barque revoke`"));
+    }
+}
+
+#[test]
 fn agents_refuse_a_recorded_certificate_from_a_clock_that_was_ahead() {
     let (state, now, user) = (&mut State::default(), base::clock::now(), "system:node:a");
     let issued = now + Duration::from_hours(1);

@@ -3,17 +3,22 @@
 use std::sync::Arc;
 
 use access_model::dashboard::Dashboard;
-use access_model::{Authentication, Certificate, IdToken, KnownCertificate, Parent, Revocation, Session, Source};
+use access_model::{
+    Authentication, Certificate, IdToken, KnownCertificate, Parent, Record, Revocation, Session, Source,
+};
 use identity::names;
 use jiff::Timestamp;
 use objects::Key;
 use objects::records::{authorities, removed_masters};
-use state::State;
+use state::{Revision, State};
 
 use super::records;
 
 /// What the holder of a session without a record is told.
 pub const SESSION_ENDED: &str = "the session has ended or was revoked; log in again";
+/// The remedy for a revocation that is dated in the future.
+const MISDATED: &str = "that is in the future: an administrator must check the masters' clocks, and repeat `barque \
+                        revoke` before you get a new credential";
 
 /// The revocable credential with which a caller has authenticated.
 #[derive(Debug, Clone)]
@@ -69,11 +74,32 @@ pub(super) fn check_certificate(state: &State, certificate: &Certificate) -> Res
     let revoked = records::get::<Revocation>(state, &Revocation::name_of(user, Some(serial)))
         .or_else(|| covering(state, user, *issued, || Some(records::key::<KnownCertificate>(serial))));
     let Some(revocation) = revoked else { return Ok(()) };
+    if revocation.serial.is_none() && is_signed_after(state, serial, &revocation) {
+        return Ok(());
+    }
     let remedy = match names::node_of_user(user) {
+        _ if is_misdated(&revocation) => MISDATED,
         Some(_) => "the node must join again with a new token",
         None => "ask an administrator for a new kubeconfig, or run `barque kubeconfig --install` as root on a master",
     };
     Err(format!("the certificate of {user} was revoked at {:.0}; {remedy}", revocation.at))
+}
+
+/// Whether the leader has signed a certificate after a revocation, whatever the clocks said.
+fn is_signed_after(state: &State, serial: &str, revocation: &Revocation) -> bool {
+    let Some(stored) = state.get(&records::key::<KnownCertificate>(serial)) else { return false };
+    let is_signed = records::read::<KnownCertificate>(stored).is_some_and(|known| known.first_used_from.is_none());
+    is_signed && !is_revoked_after(state, revocation, stored.revision)
+}
+
+/// Whether a revocation is later in the log than a revision.
+pub fn is_revoked_after(state: &State, revocation: &Revocation, revision: Revision) -> bool {
+    state.get(&records::key::<Revocation>(&revocation.name())).is_some_and(|stored| stored.revision > revision)
+}
+
+/// Whether a revocation of a user is dated in the future, and so covers new credentials too.
+fn is_misdated(revocation: &Revocation) -> bool {
+    revocation.serial.is_none() && objects::time::is_ahead(revocation.at, base::clock::now())
 }
 
 /// Its expiry ends no stream, as upstream.
@@ -82,7 +108,10 @@ fn check_id_token(state: &State, IdToken { user, issuer, issued, .. }: &IdToken)
         return Err(format!("the cluster no longer accepts tokens of {issuer}"));
     }
     match covering(state, user, *issued, || None) {
-        Some(revocation) => Err(format!("the tokens of {user} were revoked at {:.0}; get a new one", revocation.at)),
+        Some(revocation) => {
+            let remedy = if is_misdated(&revocation) { MISDATED } else { "get a new one" };
+            Err(format!("the tokens of {user} were revoked at {:.0}; {remedy}", revocation.at))
+        }
         None => Ok(()),
     }
 }

@@ -38,10 +38,9 @@ pub async fn check_free(store: &Store, name: &str) -> Result<(), Status> {
 /// 401.
 pub fn check_not_revoked(state: &State, name: &str, token: &JoinToken) -> Result<(), Status> {
     let secret = state.get(&Key::new("secrets", token::NAMESPACE, &token::secret_name(token.id())));
-    let secret = secret.and_then(|stored| stored.to_value().ok()).unwrap_or_default();
-    let created = secret["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+    let created = secret.map(|stored| stored.created).unwrap_or_default();
     let revocations = records::of_user::<Revocation>(state, &names::node_user(name));
-    if revocations.iter().any(|one| !one.is_departure && one.covers(created.unwrap_or_default())) {
+    if revocations.iter().any(|one| !one.is_departure && registry::access::is_revoked_after(state, one, created)) {
         let message = format!("node {name} was revoked after this token was created: use `barque token create`");
         return Err(Status::new(401, "Unauthorized", message));
     }

@@ -6,6 +6,7 @@ use access_model::api::{Revoke, Revoked, Target};
 use access_model::{Certificate, KnownCertificate, Revocation, Session};
 use identity::lifetimes::LEAF_LIFE;
 use identity::names;
+use jiff::Timestamp;
 use objects::Status;
 use registry::access::{Proof, inventory, records, revocation_of};
 use state::{Change, State};
@@ -72,7 +73,7 @@ pub async fn revoke(context: &RequestContext, request: Revoke) -> Result<Revoked
     // Certificates that were signed by hand may live longer than ours.
     let known = records::of_user::<KnownCertificate>(&state, &user);
     let last_expiry = known.iter().map(|known| known.certificate.expires).fold(now + LEAF_LIFE, Ord::max);
-    let revocation = |at, last_expiry: jiff::Timestamp| Revocation {
+    let revocation = |at, last_expiry: Timestamp| Revocation {
         user: user.clone(),
         serial: id.map(str::to_owned),
         at,
@@ -82,11 +83,19 @@ pub async fn revoke(context: &RequestContext, request: Revoke) -> Result<Revoked
     };
     let change = match &found {
         Found::User(_) => {
-            // Always later than the last one, whatever the clocks say.
-            let earliest = revocation_of(&state, &user).map_or(now, |former| former.at + Duration::from_millis(1));
-            records::put(&revocation(now.max(earliest), last_expiry))?
+            let mut next = revocation(now, last_expiry);
+            if let Some(former) = revocation_of(&state, &user) {
+                let log_time = Timestamp::from_millisecond(state.time_ms().cast_signed()).unwrap_or_default();
+                next.at = time_of_repeat(former.at, now, log_time);
+                next.expires = next.expires.max(former.expires);
+            }
+            records::put(&next)?
         }
-        Found::Certificate(certificate) => records::put(&revocation(now, certificate.expires))?,
+        Found::Certificate(certificate) => {
+            // If this clock is ahead, the certificate may still have all of its life.
+            let latest = now.checked_add(certificate.expires.duration_since(certificate.issued)).unwrap_or(now);
+            records::put(&revocation(now, certificate.expires.max(latest)))?
+        }
         Found::Session(session) => Change::Delete { key: records::key::<Session>(&session.id) },
     };
     let unchanged = is_departure.then(|| records::unchanged::<Revocation>(&state, &Revocation::name_of(&user, None)));
@@ -99,6 +108,13 @@ pub async fn revoke(context: &RequestContext, request: Revoke) -> Result<Revoked
         tokio::time::sleep(Duration::from_millis(left.clamp(0, 1000).unsigned_abs())).await;
     }
     Ok(Revoked { user, credentials })
+}
+
+/// The time of a user's next revocation. It is later than the `former`, unless both this clock and the log's time, which
+/// never jumps, say that the former is in the future.
+fn time_of_repeat(former: Timestamp, now: Timestamp, log_time: Timestamp) -> Timestamp {
+    let present = now.max(log_time);
+    if objects::time::is_ahead(former, present) { present } else { now.max(former + Duration::from_millis(1)) }
 }
 
 fn find(state: &State, target: Target, issuers: &[String]) -> Result<Found, Status> {
@@ -137,4 +153,17 @@ fn check_revocable(user: &str) -> Result<(), Status> {
         _ => return Ok(()),
     };
     Err(Status::bad_request(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeat_corrects_a_revocation_from_the_future_but_not_under_a_clock_that_is_behind() {
+        let day = |number: i64| Timestamp::from_second(number * 86_400).unwrap();
+        assert_eq!(time_of_repeat(day(10), day(20), day(15)), day(20));
+        assert_eq!(time_of_repeat(day(900), day(20), day(20)), day(20));
+        assert!(time_of_repeat(day(10), day(1), day(20)) > day(10));
+    }
 }
