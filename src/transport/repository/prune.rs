@@ -55,8 +55,8 @@ pub(crate) fn run(
             unknown.insert(id, repository.get_file::<SnapshotFile>(&id).or_damage()?);
         }
     }
-    // Ages count from the newest backup, not by the clock.
-    let newest = staying.values().map(|snapshot| snapshot.time.timestamp()).max();
+    // Ages count from the newest backup, not by the clock. A backup from a clock that was ahead is not the newest.
+    let newest = staying.values().map(|snapshot| snapshot.time.timestamp()).filter(|time| *time <= started).max();
     let of_files = staying.values().chain(unknown.values()).filter(|snapshot| !is_dump(snapshot));
     let times_of_files: BTreeSet<Timestamp> = of_files.map(|snapshot| snapshot.time.timestamp()).collect();
     for (id, snapshot) in unknown {

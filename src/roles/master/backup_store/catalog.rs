@@ -62,10 +62,13 @@ pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey
             lost = Some(last);
         }
     }
+    if owner.is_some() {
+        newest::sort(&*bucket, &mut backups, base::clock::now()).await.map_err(failed)?;
+    }
     let newest = newest_state(scratch, recovery, &backups).await?;
     if let Some(newest) = &newest {
         backups.extend(unlisted_backups(&*bucket, &newest.remains.state, &backups).await.map_err(failed)?);
-        backups.sort_by_key(|backup| (backup.generation, backup.time));
+        newest::sort(&*bucket, &mut backups, base::clock::now()).await.map_err(failed)?;
     }
     Ok(Survey { ownership: owner.map_or(0, |owner| owner.number), backups, newest, lost })
 }

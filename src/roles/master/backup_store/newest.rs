@@ -24,16 +24,28 @@ pub(super) async fn write(bucket: &dyn Bucket, backup: &Backup) -> Result<(), Er
     bucket.replace(PATH, serde_json::json!(content).to_string().into()).await
 }
 
+async fn read(bucket: &dyn Bucket) -> Result<Option<Content>, Error> {
+    match bucket.read(PATH, None).await {
+        // A corrupted file must not prevent the restore of intact backups.
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
+        Err(Error::NotFound(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Sorts backups, the oldest first. One whose time is after both the present and the backup that the file names is from a
+/// clock that was ahead, and must not pass for the newest.
+pub(super) async fn sort(bucket: &dyn Bucket, backups: &mut [Backup], now: Timestamp) -> Result<(), Error> {
+    let named = read(bucket).await?.map_or(Timestamp::MAX, |content| content.time);
+    let is_plausible = |time| !objects::time::is_ahead(time, now.max(named));
+    backups.sort_by_key(|backup| (backup.generation, is_plausible(backup.time), backup.time));
+    Ok(())
+}
+
 /// The backup that the file names, if it is newer than all that are `listed`. The store may have lost that backup, and
 /// a restore then has to say so.
 pub(super) async fn unlisted(bucket: &dyn Bucket, listed: &[Backup]) -> Result<Option<Backup>, Error> {
-    let bytes = match bucket.read(PATH, None).await {
-        Ok(bytes) => bytes,
-        Err(Error::NotFound(_)) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    // A corrupted file must not prevent the restore of intact backups.
-    let Ok(Content { generation, time, snapshot }) = serde_json::from_slice(&bytes) else { return Ok(None) };
+    let Some(Content { generation, time, snapshot }) = read(bucket).await? else { return Ok(None) };
     let is_older = |one: &Backup| one.snapshot != snapshot && (one.generation, one.time) < (generation, time);
     if !listed.iter().all(is_older) {
         return Ok(None);
@@ -50,6 +62,21 @@ mod tests {
     fn backup(second: i64) -> Backup {
         let time = Timestamp::from_second(second).unwrap();
         Backup { generation: 1, time, snapshot: second.to_string(), ..Backup::default() }
+    }
+
+    #[tokio::test]
+    async fn backup_from_a_clock_that_was_ahead_is_not_the_newest() {
+        let root = tempfile::tempdir().unwrap();
+        let location = Location::Directory { path: root.path().to_owned() };
+        let store = bucket::open(&Destination { location, credentials: None, ca: None }).unwrap();
+        store.create("owners/1", "".into()).await.unwrap();
+        write(&*store, &backup(20_000)).await.unwrap();
+        // The restoring machine's clock is right, then behind. In the last case the file is stale.
+        for (now, newest) in [(30_000, 20_000), (15_000, 20_000), (100_000, 90_000)] {
+            let mut backups = [10_000, 20_000, 90_000].map(backup);
+            sort(&*store, &mut backups, backup(now).time).await.unwrap();
+            assert_eq!(backups[2], backup(newest), "at {now}");
+        }
     }
 
     #[tokio::test]

@@ -67,6 +67,13 @@ pub fn by_age(mut kept: Vec<Kept>, newest: &str) -> Vec<Kept> {
     kept
 }
 
+/// Whether the clock may have jumped between two successive backups. A gap is believed after a day of further backups.
+fn is_jump(earlier: &str, later: &str, newest: &str) -> bool {
+    let second = |name| made(name).map_or(0, Timestamp::as_second);
+    let is_recent = (0..DAY).contains(&(second(newest) - second(later)));
+    earlier > later || (is_recent && second(later) - second(earlier) > WEEK)
+}
+
 impl Retention {
     /// The backups that no rule selects. `kept` is ordered [`by_age`].
     pub(super) fn expired<'a>(&self, kept: &'a [Kept]) -> Vec<&'a str> {
@@ -99,8 +106,9 @@ impl Retention {
         let rank = |position: usize| if kept.len() - position <= self.latest { Rank::Latest } else { Rank::Expired };
         let mut ranked: Vec<(Rank, &Kept)> =
             kept.iter().enumerate().map(|(position, one)| (rank(position), one)).collect();
-        // Backups from the future have periods of their own: it is not known whether the clock was wrong then or is now.
-        for run in ranked.chunk_by_mut(|(_, (earlier, _)), (_, (later, _))| earlier <= later) {
+        // The backups on each side of a jump have periods of their own: it is not known on which side the clock was wrong.
+        let newest = kept.last().map_or("", |(name, _)| name.as_str());
+        for run in ranked.chunk_by_mut(|(_, (earlier, _)), (_, (later, _))| !is_jump(earlier, later, newest)) {
             for (rank, seconds, count) in
                 [(Rank::Hourly, HOUR, self.hourly), (Rank::Daily, DAY, self.daily), (Rank::Weekly, WEEK, self.weekly)]
             {
@@ -174,6 +182,15 @@ mod tests {
             let kept = simulate(FEW, history(), from..from + 50);
             assert!(kept.contains(&weekly) && kept.len() <= 12, "{from}: {kept:?}");
             assert_eq!(kept.last().unwrap().0, name(from + 49));
+        }
+    }
+
+    #[test]
+    fn hours_under_a_wrong_clock_displace_no_hourly_daily_or_weekly_backup() {
+        for from in [START + 500 * WEEK, START - 500 * WEEK] {
+            let wrong = (from..from + 12 * HOUR).step_by(1_200);
+            let kept = simulate(FEW, history(), wrong.chain([START + 17 * DAY + 6 * HOUR - 1]));
+            assert!(history()[..6].iter().all(|backup| kept.contains(backup)), "{from}: {kept:?}");
         }
     }
 
