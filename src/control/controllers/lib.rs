@@ -18,6 +18,7 @@ pub mod options;
 mod pods;
 mod priority_classes;
 mod reachability;
+mod real_time;
 mod resource_quota;
 mod retention;
 mod service;
@@ -43,6 +44,7 @@ pub use error::Error;
 pub use framework::backlog::Backlog;
 pub use framework::stepper::Stepper;
 pub use options::{Clock, Compact, ControllerStatus, MasterUrls, Options};
+pub use real_time::RealTime;
 
 /// What every controller needs to read, to write and to record Kubernetes Events.
 #[derive(Clone)]
@@ -56,6 +58,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Tells how much time has really passed since a timestamp.
+    pub fn real_time(&self) -> &RealTime {
+        &self.options.real_time
+    }
+
     /// Records a Kubernetes Event about an object, reported by a component.
     pub fn record_event(&self, component: &'static str, about: &Stored, warning: bool, reason: &str, message: String) {
         let (regarding, reason) = (Regarding::of(about), reason.to_owned());

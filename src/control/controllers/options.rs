@@ -11,8 +11,8 @@ use identity::{DataKeys, Seal};
 use objects::allocation::Network;
 use state::{HistoryLimits, Revision};
 
-use crate::Signer;
 use crate::framework::backlog::{Activities, Backlog};
+use crate::{RealTime, Signer};
 
 /// Proposes to compact the history up to a revision; consensus implements it.
 pub type Compact = Arc<dyn Fn(Revision) -> BoxFuture<'static, Result<(), store::Error>> + Send + Sync>;
@@ -40,6 +40,8 @@ pub struct Options {
     pub node_grace: Duration,
     /// The clock by which taints and tolerations are timed; tests simulate it.
     pub node_clock: Clock,
+    /// Corrects timestamps for jumps of the wall clock.
+    pub real_time: RealTime,
     /// Whether Jobs wait before they replace a failed pod. In a plan they do not.
     pub job_backoff: bool,
     /// How long a pod outlives the Node object it is bound to (upstream: `podgc/gc_controller.go`, `quarantineTime`).
@@ -75,6 +77,7 @@ impl Options {
             epoch: 0,
             node_grace: Duration::from_secs(4),
             node_clock: Arc::new(base::clock::now),
+            real_time: RealTime::default(),
             job_backoff: true,
             orphan_grace: Duration::from_secs(40),
             ended_pods_max: 12_500,

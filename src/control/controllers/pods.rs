@@ -161,6 +161,9 @@ impl PodInfo {
     /// Seconds until the pod is available: zero when it is, `None` while it is not ready.
     pub fn available_in(&self, min_ready_seconds: i64, now: Timestamp) -> Option<i64> {
         let since = self.ready_since?;
+        if objects::time::is_ahead(since, now) {
+            return Some(0);
+        }
         let waited = now.as_second().saturating_sub(since.as_second());
         Some((min_ready_seconds.max(0) - waited).clamp(0, min_ready_seconds.max(0)))
     }
@@ -215,16 +218,14 @@ pub(crate) fn from_template(owner: &Stored, template: &Value) -> Result<Value, E
     Ok(json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"]}))
 }
 
-/// Commits a draft with new pods. That the cluster is full counts as a refusal by admission, as an exceeded quota does,
+/// Commits a draft with new pods, or other dependents of a workload. That the cluster is full counts as a refusal by admission, as an exceeded quota does,
 /// so that an event and the owner's status report it.
 ///
 /// # Errors
 /// [`Error::Invalid`] when the cluster is full; otherwise as [`Draft::commit`].
 pub(crate) async fn commit(draft: Draft, store: &FencedStore) -> Result<(), Error> {
     match draft.commit(store).await {
-        Err(registry::Error::Store(full @ (store::Error::Full { .. } | store::Error::DisksFull))) => {
-            Err(Status::new(500, "", full.to_string()).into())
-        }
+        Err(registry::Error::Store(full)) if full.is_full() => Err(Status::new(500, "", full.to_string()).into()),
         outcome => Ok(outcome.map(drop)?),
     }
 }
@@ -371,9 +372,7 @@ mod tests {
         put(json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "x".repeat(100_000)},
             "metadata": {"name": "large", "namespace": "d", "uid": "l"}}));
 
-        // There is room for revisions, but for no further pod.
-        let bytes_max = store.current().bytes() * 8 / 9;
-        let fenced = FencedStore::new(store.clone().limited_to(bytes_max), direct.lead(1));
+        let fenced = FencedStore::new(store.clone(), direct.lead(1));
         let (recorder, mut notes) = events::Recorder::to_channel(16);
         let options = Options::new("PEM", crate::tests::seal(), Arc::new(|_| Box::pin(async { Ok(()) })));
         let context =
@@ -390,6 +389,11 @@ mod tests {
                 "metadata": {"name": "web", "namespace": "d", "uid": kind, "generation": 1},
                 "spec": {"selector": {"matchLabels": {"app": kind}}, "replicas": 1, "serviceName": "web", "template": template}}));
             // Revisions of the template are created first.
+            if kind != "ReplicaSet" {
+                store.set_bytes_max(store::STATE_BYTES_MAX);
+                assert_eq!(controller.sync(&key).await.unwrap(), Requeue::Now);
+            }
+            store.set_bytes_max(store.current().bytes() / 2);
             while let Ok(Requeue::Now) = controller.sync(&key).await {}
             let events: Vec<_> = std::iter::from_fn(|| notes.try_recv().ok()).collect();
             let is_reported = events.iter().any(|event| {

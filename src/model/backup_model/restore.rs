@@ -123,7 +123,9 @@ impl Restore {
             _ if is_filling => Step::Fill,
             _ if has_pods => Step::StopPods,
             _ if self.is_cancelled => Step::Revert,
-            Some((wanted, until)) if nodes < wanted && now < until => Step::AwaitNodes(wanted),
+            Some((wanted, until)) if nodes < wanted && now < until && !objects::time::is_ahead(until, now) => {
+                Step::AwaitNodes(wanted)
+            }
             _ => Step::Unbind,
         }
     }

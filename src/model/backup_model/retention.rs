@@ -38,6 +38,21 @@ impl Retention {
     /// The positions to keep among backups with these times, which are in the order of their creation.
     pub(crate) fn kept(&self, times: &[Timestamp]) -> BTreeSet<usize> {
         let mut kept: BTreeSet<usize> = (0..times.len()).rev().take(self.last.max(1).into()).collect();
+        let mut by_time: Vec<usize> = (0..times.len()).collect();
+        by_time.sort_by_key(|&position| times[position]);
+        // Backups with later times than the newest have periods of their own: it is not known whether the clock was wrong
+        // then or is now.
+        let (past, future) = by_time.split_at(by_time.partition_point(|&position| times.get(position) <= times.last()));
+        for positions in [past, future] {
+            let sorted: Vec<Timestamp> = positions.iter().map(|&position| times[position]).collect();
+            kept.extend(self.firsts_of_periods(&sorted).into_iter().map(|at| positions[at]));
+        }
+        kept
+    }
+
+    /// The positions of the hourly, daily, weekly and monthly backups among ascending times.
+    fn firsts_of_periods(&self, times: &[Timestamp]) -> BTreeSet<usize> {
+        let mut kept = BTreeSet::new();
         let firsts = |format: &str, count: u16| {
             let periods: Vec<String> = times.iter().map(|time| time.strftime(format).to_string()).collect();
             (0..times.len()).rev().filter(move |&at| at == 0 || periods[at - 1] != periods[at]).take(count.into())

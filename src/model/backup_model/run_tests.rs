@@ -29,6 +29,7 @@ fn situation<'a>(settings: &'a Settings, uid: &str, schedule: Option<&str>, minu
         settings,
         timetable: Timetable::of_claim(&views::from_value(json!({"metadata": metadata})).unwrap()),
         holder: Holder::Executor("node".into()),
+        jumps: objects::time::Jumps::NONE,
         is_busy: &|_| false,
         pinned: BTreeSet::new(),
         silence: Duration::ZERO,
@@ -52,6 +53,19 @@ fn decide(record: &mut Record, schedule: Option<&str>, minute: i64) -> Option<Ta
 
 fn backed_up(time: Timestamp) -> Outcome {
     Outcome::BackedUp(Backup { time, snapshot: "0".repeat(64), ..Backup::default() }, None)
+}
+
+#[test]
+fn daily_prune_waits_for_a_real_day_and_for_a_steady_clock() {
+    let settings = Settings { enabled: true, ..Settings::default() };
+    let jump = 1_000 * 1_440;
+    let corrected = |stamp| stamp + SignedDuration::from_mins(jump);
+    for (jumped_after, passed, is_due) in [(10, 1_400, false), (10, 1_440, true), (1_430, 1_440, false)] {
+        let mut record = Record { pruned: Some(at(0)), ..record("1") };
+        let jumps = objects::time::Jumps { last: at(jump + jumped_after), corrected: &corrected };
+        advance(&mut record, &Situation { jumps, ..situation(&settings, "1", Some("never"), jump + passed) });
+        assert_eq!(record.run.map(|run| run.task), is_due.then_some(Task::Prune), "{jumped_after}, {passed}");
+    }
 }
 
 #[test]

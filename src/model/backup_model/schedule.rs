@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use objects::schedule::Schedule;
+use objects::time::{Jumps, is_ahead};
 use placement::claims;
 
 use crate::{Backup, JobError, LEADER, Progress, Record, Run, Settings, Task};
@@ -22,8 +23,8 @@ const FIRST_DELAY: SignedDuration = SignedDuration::from_mins(10);
 /// The least time from a backup to one that is due early.
 const EARLY_DELAY: SignedDuration = SignedDuration::from_mins(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// A recorded time that is further ahead is from a wrong clock, and delays nothing.
-const AHEAD_MAX: SignedDuration = SignedDuration::from_mins(10);
+/// No daily prune begins this soon after a jump of the clock, which may be a mistake.
+const STEADY_MIN: SignedDuration = SignedDuration::from_hours(1);
 /// How soon a run that waits for its executor is tried again.
 const BUSY_RETRY: Duration = Duration::from_secs(1);
 /// The longest time between two decisions, because the wall clock may be set.
@@ -125,6 +126,8 @@ pub struct Situation<'a> {
     pub silence: Duration,
     /// The id for a new run.
     pub run_id: String,
+    /// The jumps of the wall clock.
+    pub jumps: Jumps<'a>,
     /// The wall clock.
     pub now: Timestamp,
 }
@@ -297,7 +300,8 @@ fn next_attempt(record: &mut Record, task: Task, situation: &Situation<'_>) -> O
         Task::Prune => {
             // Failed backups leave data in the store too.
             let first = record.backups.first().map(|backup| backup.time).or(record.first_attempt);
-            record.pruned.or(first).map(|time| after(time, DAY))
+            let daily = record.pruned.or(first).map(|time| after((situation.jumps.corrected)(time), DAY));
+            daily.map(|due| due.max(later(situation.jumps.last, STEADY_MIN)))
         }
     };
     let Some(failure) = record.failures.get(&task) else {
@@ -363,19 +367,16 @@ fn start(record: &mut Record, task: Task, executor: &str, situation: &Situation<
 /// The backups that a prune keeps.
 fn kept(record: &Record, situation: &Situation<'_>) -> Vec<Backup> {
     let policy = situation.settings.policy;
+    let deleted = record.deleted.map(situation.jumps.corrected);
     // Daily prunes are counted too, because a clock can jump.
     let has_expired = record.prunes_since_deletion >= policy.deleted_days
-        && record.deleted.is_some_and(|time| later(time, DAY * policy.deleted_days.into()) <= situation.now);
+        && deleted.is_some_and(|time| later(time, DAY * policy.deleted_days.into()) <= situation.now);
     let retained = policy.retention.kept(&record.backups.iter().map(|backup| backup.time).collect::<Vec<_>>());
     let is_kept = |(position, backup): &(usize, &Backup)| {
         let is_drilled = record.drill.as_ref().is_some_and(|drill| drill.snapshot == backup.snapshot);
         situation.pinned.contains(&backup.snapshot) || !has_expired && (is_drilled || retained.contains(position))
     };
     record.backups.iter().enumerate().filter(is_kept).map(|(_, backup)| backup.clone()).collect()
-}
-
-fn is_ahead(time: Timestamp, now: Timestamp) -> bool {
-    time.duration_since(now) > AHEAD_MAX
 }
 
 fn later(time: Timestamp, delay: SignedDuration) -> Timestamp {

@@ -37,6 +37,7 @@ impl Claim {
             settings: &Settings { enabled: true, ..Settings::default() },
             timetable: Timetable::of_claim(&views::from_value(json!({"metadata": self.metadata})).unwrap()),
             holder: self.holder.clone(),
+            jumps: objects::time::Jumps::NONE,
             is_busy: &|_| false,
             pinned: BTreeSet::new(),
             silence: self.silence,
@@ -130,6 +131,18 @@ fn retention_keeps_the_newest_and_the_first_of_each_period() {
     let expected =
         "12-01 12:00, 01-01 00:00, 01-04 00:00, 01-09 00:00, 01-10 00:00, 01-10 10:00, 01-10 11:00, 01-10 11:30";
     assert_eq!(kept.join(", "), expected);
+}
+
+#[test]
+fn backup_from_a_wrong_clock_displaces_no_other_after_the_correction() {
+    let retention = Retention { last: 1, ..Retention::default() };
+    let kept = |times: &[Timestamp]| retention.kept(times).into_iter().map(|at| times[at]).collect::<BTreeSet<_>>();
+    let right: Vec<Timestamp> = (0..200 * 24).map(|hour| at(60 * hour)).collect();
+    for days in [-1_000, 1_000] {
+        let mut times = right.clone();
+        times.insert(right.len() - 1, at(days * 1_440));
+        assert!(kept(&times).is_superset(&kept(&right)), "{days}");
+    }
 }
 
 #[test]

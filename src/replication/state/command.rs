@@ -104,7 +104,7 @@ pub enum Change {
     },
     /// Stores the same content as other bytes, such as sealed with another key: no revision and no event; refused when
     /// the object does not exist. The proposer guarantees that the content is the same, by a precondition on the
-    /// revision that it has read.
+    /// revision that it has read. Only a record that nobody watches or reads by revision may get other content.
     Rewrite {
         /// Which object.
         key: Key,

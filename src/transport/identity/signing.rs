@@ -120,7 +120,19 @@ impl KeyRing {
     /// # Errors
     /// [`Error::Issue`] when the system has no randomness to give.
     pub fn renewed(&self, now: Timestamp) -> Result<Option<Self>, Error> {
-        let created: Vec<Timestamp> = self.keys.iter().map(|key| key.created).collect();
+        self.renewed_by(now, |created| created)
+    }
+
+    /// As [`renewed`](Self::renewed), with each key's time of creation `corrected` for jumps of the clock.
+    ///
+    /// # Errors
+    /// As [`renewed`](Self::renewed).
+    pub fn renewed_by(
+        &self,
+        now: Timestamp,
+        corrected: impl Fn(Timestamp) -> Timestamp,
+    ) -> Result<Option<Self>, Error> {
+        let created: Vec<Timestamp> = self.keys.iter().map(|key| corrected(key.created)).collect();
         let Plan { add, outlived } = plan(&created, now);
         if !add && outlived == 0 {
             return Ok(None);
@@ -223,7 +235,8 @@ impl KeyRing {
     }
 
     fn signer(&self, now: Timestamp) -> Option<&Key> {
-        let ready = |key: &&Key| since(key.created, now) >= PUBLISHED_BEFORE;
+        // A key from a clock that was ahead must not wait for that time: its predecessor is deleted before.
+        let ready = |key: &&Key| since(key.created, now) >= PUBLISHED_BEFORE || since(now, key.created) > KEPT_LONGER;
         // The first key signs at once: there is no other that could.
         self.keys.iter().rev().find(ready).or(self.keys.first())
     }

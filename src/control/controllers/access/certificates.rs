@@ -16,10 +16,10 @@ use jiff::Timestamp;
 use objects::managed_fields::Manager;
 use objects::{Key, Resource, time};
 use rbac::{Attributes, Index, RbacKind, Target, User};
-use registry::access::{records, revocation_of};
+use registry::access::{is_revoked_after, records, revocation_of};
 use registry::{Draft, value_of};
 use serde_json::{Value, json};
-use state::{Event, State};
+use state::{Event, Revision, State};
 
 use crate::framework::runner::{Controller, Requeue};
 use crate::framework::writes::{background, map_at};
@@ -33,6 +33,9 @@ const PENDING_KEPT: Duration = Duration::from_secs(24 * 3600);
 const RENEWAL_EMBARGO: Duration = Duration::from_secs(60);
 /// The requests handled at a time. Each needs two writes in a row, and many nodes may ask at once.
 const CONCURRENCY: usize = 32;
+
+/// Corrects a timestamp for jumps of the clock.
+type Correction<'a> = &'a dyn Fn(Timestamp) -> Timestamp;
 
 /// A certificate to sign.
 #[derive(Debug, Clone, Copy)]
@@ -89,7 +92,8 @@ impl Certificates {
         let Some(stored) = state.get(key).filter(|stored| !stored.meta().deleting) else { return Ok(Requeue::Never) };
         let value = value_of(stored)?;
         let mut draft = Draft::new();
-        match step(&value, now, |value| approval(&state, value)) {
+        let corrected = |stamp| self.context.real_time().corrected(stamp, now);
+        match step(&value, now, &corrected, |value| approval(&state, value)) {
             Step::Wait(time) => return Ok(Requeue::After(time)),
             Step::Delete => {
                 draft.delete(stored, &background(), now)?;
@@ -100,7 +104,8 @@ impl Certificates {
             }
             Step::Sign => {
                 let Some(outcome) = self.sign(&value, now) else { return Ok(Requeue::After(PENDING_KEPT)) };
-                let outcome = outcome.and_then(|pem| record(&state, &value, &pem, &mut draft).map(|()| pem));
+                let outcome = outcome
+                    .and_then(|pem| record(&state, &value, stored.created, &corrected, &pem, &mut draft).map(|()| pem));
                 draft.edit(stored, |value| match outcome {
                     Ok(certificate) => map_at(value, "status")["certificate"] = json!(STANDARD.encode(certificate)),
                     Err(why) => add(value, condition("Failed", "SignerValidationFailure", &why, now)),
@@ -126,7 +131,14 @@ impl Certificates {
 }
 
 /// Records a new client certificate, unless its request may have been made with a credential that is now revoked.
-fn record(state: &State, request: &Value, pem: &str, draft: &mut Draft) -> Result<(), String> {
+fn record(
+    state: &State,
+    request: &Value,
+    requested: Revision,
+    corrected: Correction<'_>,
+    pem: &str,
+    draft: &mut Draft,
+) -> Result<(), String> {
     let is_client = matches!(signer_of(request), signers::API_CLIENT | signers::KUBELET_CLIENT);
     // One without a user name authenticates nobody.
     let certificate = identity::client_certificate::from_pem(pem).ok();
@@ -134,11 +146,15 @@ fn record(state: &State, request: &Value, pem: &str, draft: &mut Draft) -> Resul
         return Ok(());
     };
     let created = request["metadata"]["creationTimestamp"].as_str().and_then(|text| time::parse(text).ok());
-    let (created, requester) = (created.unwrap_or_default(), request["spec"]["username"].as_str().unwrap_or(""));
+    let created = corrected(created.unwrap_or_default());
+    let requester = request["spec"]["username"].as_str().unwrap_or("");
+    let covers = |revocation: &Revocation, time: Timestamp| {
+        is_revoked_after(state, revocation, requested) || time <= corrected(revocation.at)
+    };
     let user = certificate.user.as_str();
     let is_renewal_of_revoked = requester == user
-        && records::of_user::<Revocation>(state, user).iter().any(|one| one.covers(created - RENEWAL_EMBARGO));
-    let is_older = |user: &str| revocation_of(state, user).is_some_and(|one| one.covers(created));
+        && records::of_user::<Revocation>(state, user).iter().any(|one| covers(one, created - RENEWAL_EMBARGO));
+    let is_older = |user: &str| revocation_of(state, user).is_some_and(|one| covers(&one, created));
     if is_renewal_of_revoked || is_older(user) || is_older(requester) {
         return Err("credentials of its subject or requester were revoked; make a new request in a minute".to_owned());
     }
@@ -150,10 +166,15 @@ fn record(state: &State, request: &Value, pem: &str, draft: &mut Draft) -> Resul
 }
 
 /// Decides the next step; `approval` returns the message of an automatic approval, if the request may have one.
-fn step(value: &Value, now: Timestamp, approval: impl FnOnce(&Value) -> Option<&'static str>) -> Step {
+fn step(
+    value: &Value,
+    now: Timestamp,
+    corrected: Correction<'_>,
+    approval: impl FnOnce(&Value) -> Option<&'static str>,
+) -> Step {
     let decided = |kind: &str| {
         let mut conditions = value["status"]["conditions"].as_array().into_iter().flatten();
-        conditions.find(|one| one["type"] == kind).map(|one| age(&one["lastUpdateTime"], now))
+        conditions.find(|one| one["type"] == kind).map(|one| age(&one["lastUpdateTime"], now, corrected))
     };
     let keep = |age: Duration, kept: Duration| match kept.saturating_sub(age) {
         Duration::ZERO => Step::Delete,
@@ -168,7 +189,7 @@ fn step(value: &Value, now: Timestamp, approval: impl FnOnce(&Value) -> Option<&
         (.., Some(_)) => Step::Wait(PENDING_KEPT),
         _ => match approval(value) {
             Some(why) => Step::Approve(why),
-            None => keep(age(&value["metadata"]["creationTimestamp"], now), PENDING_KEPT),
+            None => keep(age(&value["metadata"]["creationTimestamp"], now, corrected), PENDING_KEPT),
         },
     }
 }
@@ -223,9 +244,9 @@ fn signer_of(value: &Value) -> &str {
 }
 
 /// The time since `then`; zero without a valid time, and for one in the future.
-fn age(then: &Value, now: Timestamp) -> Duration {
+fn age(then: &Value, now: Timestamp, corrected: Correction<'_>) -> Duration {
     let then = then.as_str().and_then(|text| time::parse(text).ok());
-    then.and_then(|then| Duration::try_from(now.duration_since(then)).ok()).unwrap_or(Duration::ZERO)
+    then.and_then(|then| Duration::try_from(now.duration_since(corrected(then))).ok()).unwrap_or(Duration::ZERO)
 }
 
 fn condition(kind: &str, reason: &str, message: &str, now: Timestamp) -> Value {
@@ -292,7 +313,7 @@ mod tests {
             (request(other, 0, &[("Denied", 3_600)], ""), true, Step::Delete),
             (request(own, 0, &[("Approved", 0), ("Failed", 60)], ""), true, wait(3_540)),
         ] {
-            assert_eq!(step(&value, now, |_| approved.then_some("why")), wanted, "{value}");
+            assert_eq!(step(&value, now, &|stamp| stamp, |_| approved.then_some("why")), wanted, "{value}");
         }
     }
 }

@@ -48,7 +48,9 @@ impl DataKeyRotation {
             return Ok(Requeue::Now);
         };
         let changes = state.revision().0.saturating_sub(record.created.0);
-        if data_keys::is_due(sealing::read_record(&record.object)?.1, changes, now) {
+        // The journal loses the contents of Secrets with their key.
+        let made = self.context.real_time().corrected(sealing::read_record(&record.object)?.1, now);
+        if data_keys::is_due(made, changes, now) {
             let retired = Arc::new(sealing::given_up(&record.object, now)?);
             let unchanged = Precondition::Unchanged { key: record.key.clone(), revision: record.revision };
             let change = Change::Put { key: record.key.clone(), object: retired };

@@ -5,10 +5,11 @@ use std::time::Duration;
 use access_model::{KnownCertificate, Record, Revocation, Session};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use jiff::Timestamp;
 use objects::{Key, Resource};
 use registry::Draft;
 use registry::access::records;
-use state::{Event, State};
+use state::{Event, State, Stored};
 
 use crate::framework::runner::{Controller, Requeue};
 use crate::{Context, Error};
@@ -20,10 +21,27 @@ const WAIT_MAX: Duration = Duration::from_hours(30 * 24);
 pub(crate) struct ExpiredRecords(pub Context);
 
 impl ExpiredRecords {
+    /// When a record is deleted: once its lifetime has really passed.
+    fn end(&self, stored: &Stored, now: Timestamp) -> Option<Timestamp> {
+        let expires = records::expires(stored)?;
+        let resource = stored.key.resource.as_str();
+        let written = if resource == Revocation::RESOURCE {
+            records::read::<Revocation>(stored).map(|revocation| revocation.at)
+        } else if resource == Session::RESOURCE {
+            records::read::<Session>(stored).map(|session| session.issued)
+        } else {
+            records::read::<KnownCertificate>(stored).map(|known| known.certificate.issued)
+        };
+        let real_end = written.map_or(expires, |written| self.0.real_time().deadline(expires, written, now));
+        // A session ends with its record, but a certificate is valid for as long as the wall clock says.
+        Some(if resource == Session::RESOURCE { real_end } else { real_end.max(expires) })
+    }
+
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let Some(stored) = self.0.store.current().get(key).cloned() else { return Ok(Requeue::Never) };
-        let Some(expires) = records::expires(&stored) else { return Ok(Requeue::Never) };
-        let left = expires.duration_since(base::clock::now());
+        let now = base::clock::now();
+        let Some(end) = self.end(&stored, now) else { return Ok(Requeue::Never) };
+        let left = end.duration_since(now);
         if left.is_positive() {
             return Ok(Requeue::After(left.unsigned_abs().min(WAIT_MAX)));
         }

@@ -42,7 +42,8 @@ impl SigningKeys {
             }
             None => KeyRing::default(),
         };
-        let Some(renewed) = ring.renewed(now)? else { return Ok(Requeue::After(INTERVAL)) };
+        let corrected = |created| self.context.real_time().corrected(created, now);
+        let Some(renewed) = ring.renewed_by(now, corrected)? else { return Ok(Requeue::After(INTERVAL)) };
         let mut secret = renewed.secret(seal)?;
         let mut draft = Draft::new();
         match stored {

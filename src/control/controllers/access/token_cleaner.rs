@@ -34,7 +34,10 @@ impl TokenCleaner {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
         let (state, now) = (self.context.store.current(), base::clock::now());
         let Some(stored) = state.get(key) else { return Ok(Requeue::Never) };
-        match end(&value_of(stored)?).map(|end| left(end, now)) {
+        let secret = value_of(stored)?;
+        let created = secret["metadata"]["creationTimestamp"].as_str().and_then(|text| text.parse().ok());
+        let real_end = end(&secret).map(|end| self.context.real_time().deadline(end, created.unwrap_or(now), now));
+        match real_end.map(|end| left(end, now)) {
             Some(left) if left.is_zero() => {
                 let mut draft = Draft::new();
                 draft.delete(stored, &background(), now)?;

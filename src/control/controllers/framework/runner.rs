@@ -18,6 +18,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use objects::{Key, Resource};
 use state::{Event, Revision, State, Stored};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::extensions::custom_resources::crds;
@@ -151,7 +152,9 @@ async fn list_and_watch(controller: &Arc<dyn Controller>, context: &Context, rep
     let listing = Arc::clone(controller);
     let queue = reads::scan(state, move |state| Queue::with_initial(listing.all_keys(state))).await;
     let running = FuturesUnordered::new();
-    let mut worker = Worker { controller: &**controller, context, watches, queue, running, batches: 0 };
+    let clock_corrections = context.real_time().corrections();
+    let mut worker =
+        Worker { controller: &**controller, context, watches, clock_corrections, queue, running, batches: 0 };
     let mut spent = Duration::ZERO;
     loop {
         let (flow, busy) = timed(worker.step(reporter)).await;
@@ -172,6 +175,7 @@ struct Worker<'a> {
     controller: &'a dyn Controller,
     context: &'a Context,
     watches: Watches,
+    clock_corrections: watch::Receiver<()>,
     queue: Queue,
     /// Each sync ends with its CPU time.
     running: FuturesUnordered<BoxFuture<'a, ((Key, Outcome), Duration)>>,
@@ -211,6 +215,11 @@ impl Worker<'_> {
             events = self.watches.next() => self.queue_events(events),
             Some(((key, outcome), busy)) = self.running.next() => self.finish(key, outcome, busy),
             () = timer => ControlFlow::Continue(()),
+            Ok(()) = self.clock_corrections.changed() => {
+                // Delays that were computed by the wrong clock end at once.
+                self.queue.advance(Instant::now() + DELAY_MAX);
+                ControlFlow::Continue(())
+            }
         }
     }
 

@@ -37,11 +37,11 @@ pub(super) fn ready_reason(node: &Value) -> &str {
     conditions::field(&node["status"], "Ready", "reason")
 }
 
-/// How long the condition `Ready` has been `Unknown`.
-pub(super) fn unknown_for(node: &Value, now: Timestamp) -> Duration {
+/// How long the condition `Ready` has been `Unknown`, with its time `corrected` for jumps of the clock.
+pub(super) fn unknown_for(node: &Value, now: Timestamp, corrected: impl Fn(Timestamp) -> Timestamp) -> Duration {
     let since = conditions::field(&node["status"], "Ready", "lastTransitionTime").parse::<Timestamp>().ok();
     // The time has whole seconds: count from the end of that second.
-    let elapsed = since.filter(|_| ready(node) == "Unknown").map(|since| now.duration_since(since));
+    let elapsed = since.filter(|_| ready(node) == "Unknown").map(|since| now.duration_since(corrected(since)));
     let elapsed = elapsed.and_then(|elapsed| Duration::try_from(elapsed).ok()).unwrap_or_default();
     elapsed.saturating_sub(Duration::from_secs(1))
 }
@@ -71,8 +71,8 @@ pub(super) fn lost_since(node: &Value) -> Option<Timestamp> {
 }
 
 /// Sets the reported conditions of an unreachable node to `Unknown`, and the reason of `Ready` to the verdict.
-pub(super) fn mark_unreachable(node: &mut Value, router: Router, now: Timestamp) {
-    let (reason, message) = outage::verdict(ready_reason(node), router, unknown_for(node, now));
+pub(super) fn mark_unreachable(node: &mut Value, router: Router, unknown_for: Duration, now: Timestamp) {
+    let (reason, message) = outage::verdict(ready_reason(node), router, unknown_for);
     if !node["status"].is_object() {
         node["status"] = json!({});
     }
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn the_conditions_of_an_unreachable_node_are_unknown() {
         let mut lost = node("True");
-        mark_unreachable(&mut lost, Router::Unknown, at(0));
+        mark_unreachable(&mut lost, Router::Unknown, Duration::ZERO, at(0));
         let ready = conditions::find(&lost["status"], "Ready").unwrap();
         assert_eq!(
             (&ready["status"], &ready["reason"], &ready["lastTransitionTime"], &ready["lastHeartbeatTime"]),
@@ -240,7 +240,7 @@ mod tests {
         let memory = conditions::find(&lost["status"], "MemoryPressure").unwrap();
         assert_eq!(memory["reason"], "NodeStatusNeverUpdated");
         let before = lost.clone();
-        mark_unreachable(&mut lost, Router::Unknown, at(60));
+        mark_unreachable(&mut lost, Router::Unknown, Duration::from_secs(59), at(60));
         assert_eq!(lost, before);
     }
 }

@@ -80,12 +80,13 @@ impl NodeLifecycle {
         }
         let before = value_of(stored)?;
         let now = self.health.now();
-        if decide::unknown_for(&before, now) >= LONG_TOLERATION {
+        let unknown_for = decide::unknown_for(&before, now, |since| self.context.real_time().corrected(since, now));
+        if unknown_for >= LONG_TOLERATION {
             self.health.stop_probing(&key.name);
         }
         let mut after = before.clone();
         if check.unreachable {
-            decide::mark_unreachable(&mut after, check.router, now);
+            decide::mark_unreachable(&mut after, check.router, unknown_for, now);
         }
         // A new leader cannot see a mass failure before the grace period ends, so it keeps the previous leader's hold.
         let is_held = check.evictions_held || !check.unreachable && decide::is_held(&before);
@@ -193,7 +194,8 @@ pub(crate) async fn mark_lost(context: &Context, lost: &[Key]) -> Result<bool, E
     for stored in lost.iter().filter_map(|key| state.get(key)) {
         let mut draft = Draft::new();
         draft.edit(stored, |node| {
-            decide::mark_unreachable(node, outage::Router::Unreachable, now);
+            let unknown_for = decide::unknown_for(node, now, |since| since);
+            decide::mark_unreachable(node, outage::Router::Unreachable, unknown_for, now);
             decide::taint(node, is_held, now);
         })?;
         draft.commit(&context.store).await?;

@@ -136,11 +136,14 @@ impl TaintEviction {
         let template = replacement::template(&pod, &state);
         let obstacle = replacement::obstacle(&pod, template.as_ref(), &state);
         let now = self.health.now();
+        let corrected = |stamp| self.context.real_time().corrected(stamp, now);
         // A pod whose template names the node is replaced on it, and would otherwise be evicted again at once.
-        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0).filter(|time| *time <= now);
+        let created =
+            pod.metadata.creation_timestamp.as_ref().map(|time| corrected(time.0)).filter(|time| *time <= now);
         let since = |taint: &Taint| match &taint.time_added {
             Some(added) => {
-                self.health.tainted_at(&node.meta().uid, &taint.key, added.0).max(created.unwrap_or(added.0))
+                let tainted = corrected(self.health.tainted_at(&node.meta().uid, &taint.key, added.0));
+                tainted.max(created.unwrap_or(tainted))
             }
             None => now,
         };
@@ -149,7 +152,7 @@ impl TaintEviction {
             // As upstream, a new leader counts from the beginning: the whole cluster may have been off since the taint.
             let away = taints.iter().filter(|taint| IS_AWAY.contains(&taint.key.as_str()));
             let tainted = away.copied().map(since).min();
-            long + tainted.map_or(0, |at| self.leader_since.duration_since(at).as_secs().max(0))
+            long + tainted.map_or(0, |at| corrected(self.leader_since).duration_since(at).as_secs().max(0))
         } else if is_down {
             TOLERATION_SECONDS
         } else {

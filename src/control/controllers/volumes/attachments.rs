@@ -23,7 +23,7 @@ use crate::framework::relations::{ATTACHMENTS, Relation, claims_of};
 use crate::framework::runner::{Controller, Requeue, versions};
 use crate::framework::writes::{background, kind_named};
 use crate::pods::{is_terminal, on_node};
-use crate::{Context, Error, EventText};
+use crate::{Context, Error, EventText, RealTime};
 
 const COMPONENT: &str = "attachdetach-controller";
 const DRIVERS: &str = "csidrivers.storage.k8s.io";
@@ -103,7 +103,7 @@ impl VolumeAttachments {
         if wanted.is_empty() && !existing.values().any(|one| one.node == node) {
             return Ok(Requeue::Never);
         }
-        let (in_use, lost_in) = held(&state, node, &existing, base::clock::now());
+        let (in_use, lost_in) = held(&state, node, &existing, self.context.real_time(), base::clock::now());
         let holds = |volume: &str| in_use.contains(volume);
         let plan = plan(node, &wanted, &existing, holds);
         let mut draft = Draft::new();
@@ -208,6 +208,7 @@ fn held(
     state: &State,
     node: &str,
     existing: &BTreeMap<String, Existing>,
+    real_time: &RealTime,
     now: Timestamp,
 ) -> (BTreeSet<String>, Option<Duration>) {
     let Some(stored) = state.get(&Key::new("nodes", "", node)) else { return (BTreeSet::new(), None) };
@@ -216,7 +217,8 @@ fn held(
     let silent = status.iter().flat_map(|status| status.conditions.iter().flatten()).find(|one| one.type_ == "Ready");
     let silent = silent.filter(|ready| ready.status == "Unknown").and_then(|ready| ready.last_transition_time.as_ref());
     let is_out = silent.is_some() && placement::claims::is_out_of_service(&known);
-    let left = silent.map(|since| UNREACHABLE.saturating_sub(Duration::try_from(now - since.0).unwrap_or_default()));
+    let silence = silent.map(|since| now.duration_since(real_time.corrected(since.0, now)));
+    let left = silence.map(|silence| UNREACHABLE.saturating_sub(silence.try_into().unwrap_or_default()));
     if is_out || left == Some(Duration::ZERO) {
         return (BTreeSet::new(), None);
     }

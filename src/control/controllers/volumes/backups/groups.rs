@@ -63,6 +63,7 @@ impl Group<'_> {
                 settings: self.settings,
                 timetable: Timetable::of_claim(&claim),
                 holder: holder(&claim, &pods, &record)?,
+                jumps: objects::time::Jumps::NONE,
                 is_busy: &|_| false,
                 pinned: BTreeSet::new(),
                 silence: Duration::ZERO,

@@ -14,6 +14,7 @@ use backup_model::{LEADER, RECORDS, Record, SETTINGS, Settings, Subject, Task};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use objects::time::Jumps;
 use objects::{Key, Resource};
 use placement::claims;
 use registry::{Draft, backups};
@@ -75,6 +76,7 @@ impl Backups {
         let readers = backups::restoring_from(&state, &subject);
         let silence = self.silence(key, &record);
         let run_id = base::random::suffix(16);
+        let real_time = self.context.real_time();
         let wait = schedule::advance(
             &mut record,
             &Situation {
@@ -85,6 +87,7 @@ impl Backups {
                 pinned: readers.iter().filter_map(|it| Some(it.restore.as_ref()?.backup.snapshot.clone())).collect(),
                 silence,
                 run_id: run_id.clone(),
+                jumps: Jumps { last: real_time.steady_since(), corrected: &|stamp| real_time.corrected(stamp, now) },
                 now,
             },
         );

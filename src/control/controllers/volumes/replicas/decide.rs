@@ -34,6 +34,10 @@ pub(super) struct Facts<'a> {
     pub epoch: u64,
     /// In Unix seconds.
     pub now: i64,
+    /// The time that has really passed since the replication's `failing_since`.
+    pub failing_for: Option<Duration>,
+    /// The time that has really passed since its `handover`; zero without one.
+    pub handover_age: Duration,
     pub primary: Host,
     pub secondary: Host,
     pub users: &'a [User<'a>],
@@ -45,9 +49,8 @@ pub(super) struct Facts<'a> {
 /// The next replication, and when to decide again without a change.
 pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> (Replication, Option<Duration>) {
     let (record, mut next) = (&replication.record, replication.clone());
-    let age = |since: i64| Duration::from_secs((facts.now - since).try_into().unwrap_or(0));
     let left = |limit: Duration, passed: Duration| (passed < limit).then(|| limit - passed);
-    let lost_for = facts.secondary.downtime.max(replication.failing_since.map(age));
+    let lost_for = facts.secondary.downtime.max(facts.failing_for);
     let report = replication.reports.get(&record.primary.node);
     let serves = facts.primary.downtime.is_none() && report.is_some_and(|it| it.is_published);
     next.needs_spare = serves && lost_for >= Some(REBUILD_AFTER);
@@ -60,7 +63,7 @@ pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> (Replicati
     let is_planned = is_due && !has_failed && facts.primary.stops_pods && report.is_some_and(|it| it.is_published);
     next.handover = is_planned.then(|| replication.handover.unwrap_or(facts.now));
     let unanswered = next.handover.filter(|since| report.is_some_and(|it| it.handover != Some(*since)));
-    let unmount_wait = unanswered.and_then(|since| left(UNMOUNT_DEADLINE, age(since)));
+    let unmount_wait = unanswered.and(left(UNMOUNT_DEADLINE, facts.handover_age));
     let is_due = is_due && unmount_wait.is_none();
     let downtime = |node: &str| match node == record.primary.node {
         true => is_due.then_some(Duration::ZERO),

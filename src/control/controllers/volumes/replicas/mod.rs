@@ -50,6 +50,10 @@ impl VolumeReplicas {
         let claim = claim.filter(|claim| volume_of(claim, &state).is_some_and(|bound| bound.key == *key));
         let typed = claim.map(|claim| claim.typed::<PersistentVolumeClaim>()).transpose()?;
         let wants_one_copy = typed.as_deref().and_then(replicas::requested) == Some("1");
+        let age = |since: Timestamp| -> Duration {
+            now.duration_since(self.context.real_time().corrected(since, now)).try_into().unwrap_or_default()
+        };
+        let age_of_second = |second| Timestamp::from_second(second).map(age).unwrap_or_default();
         let (mut draft, mut recheck) = (Draft::new(), None);
         if let Some(replication) = replicas::active(&volume) {
             let Replication { record, .. } = &replication;
@@ -59,8 +63,10 @@ impl VolumeReplicas {
             let facts = Facts {
                 epoch: self.context.options.epoch,
                 now: now.as_second(),
-                primary: host(&state, &record.primary.node, now),
-                secondary: host(&state, &record.secondary.node, now),
+                failing_for: replication.failing_since.map(age_of_second),
+                handover_age: replication.handover.map(age_of_second).unwrap_or_default(),
+                primary: host(&state, &record.primary.node, age),
+                secondary: host(&state, &record.secondary.node, age),
                 users: &users,
                 wants_one_copy,
                 is_deleted: stored.meta().deleting && finalizers.all(|one| one == DATA_FINALIZER),
@@ -78,7 +84,7 @@ impl VolumeReplicas {
         }
         draft.commit(&self.context.store).await?;
         if let Some(claim) = claim {
-            let copies = Copies::of(&volume, &|node| host(&state, node, now).downtime.is_none());
+            let copies = Copies::of(&volume, &|node| host(&state, node, age).downtime.is_none());
             self.show(claim, copies.filter(|copies| copies.wanted > 1), now).await?;
         }
         Ok(recheck.map_or(Requeue::Never, Requeue::After))
@@ -155,7 +161,7 @@ fn user(pod: &Stored) -> Option<User<'_>> {
     (!node.is_empty() && !is_terminal(pod)).then_some(User { node, is_deleting: meta.deleting, is_running })
 }
 
-fn host(state: &State, name: &str, now: Timestamp) -> Host {
+fn host(state: &State, name: &str, age: impl Fn(Timestamp) -> Duration) -> Host {
     let node = state.get(&Key::new("nodes", "", name)).and_then(|node| node.typed::<Node>().ok());
     let Some(node) = node.filter(|node| !claims::is_out_of_service(node)) else {
         return Host { downtime: Some(Duration::MAX), is_leaving: true, stops_pods: false };
@@ -163,9 +169,9 @@ fn host(state: &State, name: &str, now: Timestamp) -> Host {
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let ready = conditions.find(|condition| condition.type_ == "Ready").cloned().unwrap_or_default();
     let (is_ready, reason) = (ready.status == "True", ready.reason.as_deref().unwrap_or_default());
-    let since = ready.last_transition_time.as_ref().map_or(now, |time| time.0);
+    let since = ready.last_transition_time.as_ref().map(|time| time.0);
     Host {
-        downtime: (!is_ready).then(|| now.duration_since(since).try_into().unwrap_or_default()),
+        downtime: (!is_ready).then(|| since.map(age).unwrap_or_default()),
         is_leaving: node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true))
             || !is_ready && Outage::of(reason) == Outage::Down,
         stops_pods: is_ready || ready.status == "False" && [REBOOTING, SHUTTING_DOWN].contains(&reason),

@@ -192,7 +192,7 @@ impl Workload<'_> {
     fn is_initializing(&self, pod: &Replica, sample: &Sample) -> bool {
         let Some(changed) = pod.details.readiness_changed else { return true };
         let (started, is_ready) = (pod.details.started.unwrap_or(pod.info.created), pod.info.ready_since.is_some());
-        if self.now.duration_since(started) < INITIALIZATION {
+        if self.now.duration_since(started).abs() < INITIALIZATION {
             !is_ready || sample.at.duration_since(changed) < sample.window
         } else {
             !is_ready && changed.duration_since(started) < INITIAL_READINESS

@@ -242,7 +242,7 @@ impl Rollout {
             |pod: &Replica| pod.info.ready_since.is_some_and(|since| now.duration_since(since) >= SETTLING);
         self.is_active = has_begun
             && (is_mixed || !pods().all(is_settled))
-            && pods().any(|pod| now.duration_since(pod.info.created) < INITIALIZATION);
+            && pods().any(|pod| now.duration_since(pod.info.created).abs() < INITIALIZATION);
         if let Some(only) = revisions.first().filter(|_| !is_mixed) {
             self.revision = Some((*only).to_owned());
         }

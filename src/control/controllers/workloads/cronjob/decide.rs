@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use objects::schedule::{self, Schedule};
+use objects::time::Jumps;
 use objects::{CompactSort, time};
 use serde_json::{Value, json};
 
@@ -51,15 +52,15 @@ pub(super) struct Plan {
 }
 
 /// Decides the next step of a CronJob that has these Jobs.
-pub(super) fn plan(cron: &Value, jobs: &[JobInfo], now: Timestamp) -> Plan {
+pub(super) fn plan(cron: &Value, jobs: &[JobInfo], now: Timestamp, jumps: &Jumps<'_>) -> Plan {
     let status = if cron["status"].is_object() { cron["status"].clone() } else { json!({}) };
     let mut plan = Plan { status, ..Plan::default() };
-    plan.update_active(jobs);
-    plan.truncate_history(&cron["spec"], jobs);
+    plan.update_active(jobs, now);
+    plan.truncate_history(&cron["spec"], jobs, jumps);
     if cron["metadata"]["deletionTimestamp"].is_string() {
         return plan;
     }
-    if let Err(event) = plan.schedule(cron, jobs, now) {
+    if let Err(event) = plan.schedule(cron, jobs, now, jumps) {
         plan.events.push(event);
     }
     plan
@@ -128,7 +129,7 @@ impl Plan {
     }
 
     /// Updates the list of active Jobs and the time of the last success.
-    fn update_active(&mut self, jobs: &[JobInfo]) {
+    fn update_active(&mut self, jobs: &[JobInfo], now: Timestamp) {
         for job in jobs {
             match (self.is_active(job), job.end) {
                 (false, None) => {
@@ -145,7 +146,9 @@ impl Plan {
                 }
                 _ => {}
             }
-            if job.end == Some(End::Complete) && job.completed > at(&self.status["lastSuccessfulTime"]) {
+            let is_plausible = |stamp: &Timestamp| !time::is_ahead(*stamp, now);
+            let last_success = at(&self.status["lastSuccessfulTime"]).filter(is_plausible);
+            if job.end == Some(End::Complete) && job.completed.filter(is_plausible) > last_success {
                 self.status["lastSuccessfulTime"] = json!(job.completed.map(time::format));
             }
         }
@@ -158,13 +161,14 @@ impl Plan {
     }
 
     /// Deletes the oldest finished Jobs beyond the history limits.
-    fn truncate_history(&mut self, spec: &Value, jobs: &[JobInfo]) {
+    fn truncate_history(&mut self, spec: &Value, jobs: &[JobInfo], jumps: &Jumps<'_>) {
         for (end, limit) in [(End::Complete, "successfulJobsHistoryLimit"), (End::Failed, "failedJobsHistoryLimit")] {
             let Some(limit) = spec[limit].as_u64().and_then(|limit| usize::try_from(limit).ok()) else { continue };
-            let mut finished: Vec<&JobInfo> = jobs.iter().filter(|job| job.end == Some(end)).collect();
-            finished.compact_sort_by_key(|job| (job.started.is_none(), job.started, job.name.clone()));
-            for job in &finished[..finished.len().saturating_sub(limit)] {
-                self.remove(&job.name);
+            let ended = jobs.iter().filter(|job| job.end == Some(end));
+            let mut finished: Vec<_> = ended.map(|job| (job.started.map(jumps.corrected), job.name.as_str())).collect();
+            finished.compact_sort_by_key(|&(started, name)| (started.is_none(), started, name));
+            for (_, name) in &finished[..finished.len().saturating_sub(limit)] {
+                self.remove(name);
             }
         }
     }
@@ -175,7 +179,7 @@ impl Plan {
     }
 
     /// Decides whether a Job is due, and when the next sync is.
-    fn schedule(&mut self, cron: &Value, jobs: &[JobInfo], now: Timestamp) -> Result<(), EventText> {
+    fn schedule(&mut self, cron: &Value, jobs: &[JobInfo], now: Timestamp, jumps: &Jumps<'_>) -> Result<(), EventText> {
         let spec = &cron["spec"];
         let zone = zone(cron).map_err(|why| {
             let name = spec["timeZone"].as_str().unwrap_or("");
@@ -189,7 +193,11 @@ impl Plan {
             EventText::new(true, "UnparseableSchedule", format!("unparseable schedule: {text:?} : {why}"))
         })?;
         let last = at(&self.status["lastScheduleTime"]);
-        let since = last.or(at(&cron["metadata"]["creationTimestamp"])).unwrap_or(now);
+        let mut since = last.or(at(&cron["metadata"]["creationTimestamp"])).unwrap_or(now);
+        // Upstream would start no Job until that time has come.
+        if time::is_ahead(since, now) {
+            since = (jumps.corrected)(since).max(jumps.last);
+        }
         let deadline = spec["startingDeadlineSeconds"].as_i64().map(SignedDuration::from_secs);
         let counted =
             deadline.and_then(|deadline| now.checked_sub(deadline).ok()).map_or(since, |early| early.max(since));
@@ -219,6 +227,11 @@ impl Plan {
             return Ok(());
         }
         if spec["concurrencyPolicy"] == "Replace" {
+            let running = jobs.iter().filter(|job| self.is_active(job));
+            if let Some(left) = running.filter_map(|job| turn_left(job, &schedule, &zone, now, jumps)).max() {
+                self.wait = Some(left + PADDING);
+                return Ok(());
+            }
             for job in self.active().cloned().collect::<Vec<_>>() {
                 self.no_longer_active(&job["uid"]);
                 self.remove(job["name"].as_str().unwrap_or(""));
@@ -237,6 +250,23 @@ impl Plan {
     }
 }
 
+/// How long a running Job is kept although a jump ahead has made its replacement due.
+fn turn_left(
+    job: &JobInfo,
+    schedule: &Schedule,
+    zone: &TimeZone,
+    now: Timestamp,
+    jumps: &Jumps<'_>,
+) -> Option<Duration> {
+    let started = job.started?;
+    let corrected = (jumps.corrected)(started);
+    if corrected <= started {
+        return None;
+    }
+    let turn = schedule.next(started, zone)?.duration_since(started);
+    Duration::try_from(turn - now.duration_since(corrected)).ok()
+}
+
 /// The approximate number of scheduled times since a time, by the interval between the first two.
 fn missed_times(schedule: &Schedule, zone: &TimeZone, since: Timestamp, now: Timestamp) -> Result<i64, &'static str> {
     let never = "time difference between two schedules is less than 1 second";
@@ -251,6 +281,11 @@ fn missed_times(schedule: &Schedule, zone: &TimeZone, since: Timestamp, now: Tim
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The plan under a clock that has never jumped.
+    fn plan(cron: &Value, jobs: &[JobInfo], now: Timestamp) -> Plan {
+        super::plan(cron, jobs, now, &Jumps::NONE)
+    }
 
     fn moment(text: &str) -> Timestamp {
         time::parse(&format!("2026-12-17T{text}Z")).unwrap()

@@ -52,7 +52,10 @@ impl CronJobs {
         }
         let owned: Vec<&Arc<Stored>> = CRON_JOBS.owned(&state, stored).collect();
         let jobs: Vec<JobInfo> = owned.iter().map(|job| read_job(job)).collect::<Result<_, _>>()?;
-        let Plan { mut status, create, delete, mut events, wait } = decide::plan(&cron, &jobs, now);
+        let real_time = self.context.real_time();
+        let corrected = |stamp| real_time.corrected(stamp, now);
+        let jumps = time::Jumps { last: real_time.steady_since(), corrected: &corrected };
+        let Plan { mut status, create, delete, mut events, wait } = decide::plan(&cron, &jobs, now, &jumps);
         let mut draft = Draft::new();
         for job in owned.iter().filter(|job| delete.iter().any(|name| **name == *job.key.name)) {
             draft.delete(job, &background(), now)?;
@@ -82,7 +85,19 @@ impl CronJobs {
             // The spec may have changed meanwhile.
             draft.require_unchanged(stored);
         }
-        draft.commit(&self.context.store).await?;
+        match crate::pods::commit(draft, &self.context.store).await {
+            Err(error @ Error::Invalid(_)) if create.is_some() => {
+                self.context.record_event(
+                    COMPONENT,
+                    stored,
+                    true,
+                    "FailedCreate",
+                    format!("Error creating job: {error}"),
+                );
+                return Err(error.recorded());
+            }
+            outcome => outcome?,
+        }
         for event in events {
             self.context.record(COMPONENT, stored, event);
         }

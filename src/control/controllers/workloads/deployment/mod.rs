@@ -79,8 +79,9 @@ impl Deployments {
         if DEPLOYMENTS.claim_with(store, &state, &owner, &owned).await? {
             return Ok(Requeue::Now);
         }
-        let wanted = Deployment::of(&owner.value);
+        let mut wanted = Deployment::of(&owner.value);
         let now = base::clock::now();
+        progress::restart_after_jump(&mut wanted.status, now, |since| self.context.real_time().corrected(since, now));
         let (sets, old_pods) = observe(&state, &wanted, &owned)?;
         let is_taken = |name: &str| state.get(&Key::new(REPLICA_SETS.resource(), &key.namespace, name)).is_some();
         let step = decide::step(&Observed { wanted: &wanted, sets: &sets, is_taken: &is_taken, old_pods, now });
@@ -114,6 +115,7 @@ impl Deployments {
             let (name, from, to) = (&resize.name, resize.from, resize.to);
             messages.push(format!("Scaled {way} replica set {name} from {from} to {to}"));
         }
+        let creates_set = step.create.is_some();
         if let Some(mut set) = step.create {
             set["metadata"]["ownerReferences"] = json!([controller_ref(stored)?]);
             let size = set["spec"]["replicas"].as_i64().unwrap_or(0);
@@ -145,7 +147,13 @@ impl Deployments {
                 }
             })?;
         }
-        draft.commit(&self.context.store).await?;
+        match crate::pods::commit(draft, &self.context.store).await {
+            Err(error @ Error::Invalid(_)) if creates_set => {
+                self.report_failure(wanted, owner, format!("Failed to create new replica set: {error}")).await?;
+                return Err(error.recorded());
+            }
+            outcome => outcome?,
+        }
         for message in messages {
             self.context.record_event(COMPONENT, stored, false, "ScalingReplicaSet", message);
         }

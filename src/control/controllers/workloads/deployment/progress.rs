@@ -131,6 +131,19 @@ pub(super) fn report_progress(
     }
 }
 
+/// Restarts the progress deadline of a rollout if the clock has jumped since its last step.
+pub(super) fn restart_after_jump(status: &mut Value, now: Timestamp, corrected: impl Fn(Timestamp) -> Timestamp) {
+    let field = |name| conditions::field(status, PROGRESSING, name);
+    if field("status") != "True" || field("reason") == DONE {
+        return;
+    }
+    if time::parse(field("lastUpdateTime")).is_ok_and(|since| corrected(since) != since) {
+        let reason = field("reason").to_owned();
+        let message = field("message").to_owned();
+        force(status, PROGRESSING, "True", &reason, &message, now);
+    }
+}
+
 /// Whether all pods are new and available (`DeploymentComplete`).
 pub(super) fn is_complete(wanted: &Deployment, status: &Value) -> bool {
     ["updatedReplicas", "replicas", "availableReplicas"]

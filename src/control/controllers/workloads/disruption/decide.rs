@@ -69,7 +69,7 @@ fn disrupted(status: &Value, pods: &[BudgetPod], now: Timestamp) -> Map<String, 
     let mut left = status["disruptedPods"].as_object().cloned().unwrap_or_default();
     left.retain(|name, since| {
         let awaited = pods.iter().any(|pod| *pod.name == **name && !pod.terminating);
-        awaited && until(since).is_some_and(|until| until > now)
+        awaited && until(since).is_some_and(|until| until > now && !objects::time::is_ahead(until, now))
     });
     left
 }

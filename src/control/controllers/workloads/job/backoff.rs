@@ -19,6 +19,9 @@ impl Backoff {
     /// Seconds until the next pod may be created.
     pub fn seconds_left(self, now: Timestamp) -> i64 {
         let Some(last) = self.last_failure else { return 0 };
+        if objects::time::is_ahead(last, now) {
+            return 0;
+        }
         let doublings = u32::try_from(self.failures.clamp(1, 17) - 1).unwrap_or(0);
         let (first, most) = BACKOFF_SECONDS;
         let delay = first.saturating_mul(1 << doublings).min(most);

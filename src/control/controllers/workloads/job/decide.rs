@@ -326,7 +326,7 @@ impl Plan {
         }
         let deadline = spec["activeDeadlineSeconds"].as_i64();
         let started = at(&self.status["startTime"]).unwrap_or(now);
-        self.wait = deadline.map(|seconds| (seconds - (now.as_second() - started.as_second())).max(1));
+        self.wait = deadline.map(|seconds| seconds.saturating_sub(now.as_second() - started.as_second()).max(1));
         let wanted = usize::try_from(wanted(spec, &self.status, active.len())).unwrap_or(0);
         let mut done = completed(spec, &self.status);
         let mut held: BTreeSet<i64> = BTreeSet::new();

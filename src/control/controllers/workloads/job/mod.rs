@@ -77,7 +77,10 @@ impl Jobs {
     fn backoff(&self, job: &Stored, spec: &Value, pods: &[JobPod]) -> Backoff {
         let known = self.backoffs().get(&job.key).filter(|(uid, _)| *uid == job.meta().uid).map(|entry| entry.1);
         let counted = pods.iter().filter(|pod| !pod.tracked && !pod.deleting);
-        known.unwrap_or_else(|| decide::backoff_after(spec, Backoff::default(), counted))
+        let mut backoff = known.unwrap_or_else(|| decide::backoff_after(spec, Backoff::default(), counted));
+        // A failure in the future would hide all later ones.
+        backoff.last_failure.take_if(|time| objects::time::is_ahead(*time, base::clock::now()));
+        backoff
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -90,6 +93,7 @@ impl Jobs {
         let spec = &job["spec"];
         if let Some(finished) = decide::finished(&job["status"]) {
             self.backoffs().remove(key);
+            let finished = self.context.real_time().corrected(finished, now);
             return self.finished(&state, stored, decide::ttl_left(spec, finished, now), now).await;
         }
         if !matches!(spec["managedBy"].as_str(), None | Some(MANAGER)) {
@@ -110,7 +114,9 @@ impl Jobs {
         }
         let infos: Vec<JobPod> = owned.iter().map(|(_, info)| info.clone()).collect();
         let backoff = self.context.options.job_backoff.then(|| self.backoff(stored, spec, &infos));
-        let Plan { status, create, delete, wait, event } = decide::plan(spec, &job["status"], &infos, backoff, now);
+        let timed_spec = self.with_real_deadline(job, now);
+        let Plan { status, create, delete, wait, event } =
+            decide::plan(&timed_spec, &job["status"], &infos, backoff, now);
         let is_ending = decide::outcome(&status).is_some();
         let mut draft = Draft::new();
         let changed = !has_status(job, &status) && draft.edit(stored, |value| value["status"] = status)?;
@@ -135,6 +141,20 @@ impl Jobs {
             Some(seconds) => after(seconds),
             None => Requeue::Never,
         })
+    }
+
+    /// A Job's spec, with `activeDeadlineSeconds` changed by the jumps of the clock since its start.
+    fn with_real_deadline<'a>(&self, job: &'a Value, now: Timestamp) -> Cow<'a, Value> {
+        let mut spec = Cow::Borrowed(&job["spec"]);
+        if let Some(seconds) = spec["activeDeadlineSeconds"].as_i64()
+            && let Some(started) = job["status"]["startTime"].as_str().and_then(|text| text.parse().ok())
+        {
+            let jumped = self.context.real_time().corrected(started, now).duration_since(started).as_secs();
+            if jumped != 0 {
+                spec.to_mut()["activeDeadlineSeconds"] = json!(seconds.saturating_add(jumped));
+            }
+        }
+        spec
     }
 
     /// Adds the tracking finalizer to adopted pods; returns whether there were any.
