@@ -13,7 +13,7 @@ use crate::disk::Disk;
 use crate::shared::{Shared, now};
 
 /// The wall time at the beginning of a run, in milliseconds since the Unix epoch.
-const EPOCH_MS: i64 = 1_800_000_000_000;
+pub const EPOCH_MS: i64 = 1_800_000_000_000;
 
 pub struct Host {
     pub disk: Shared<Disk>,

@@ -13,6 +13,7 @@ use state::Origin;
 use tokio::time::{Duration, Instant};
 
 use super::connection::Connection;
+use crate::host::EPOCH_MS;
 use crate::machine::Machine;
 use crate::outcome::{Checked, ensure};
 use crate::plan::Settings;
@@ -21,6 +22,8 @@ use crate::shared::{Shared, now, random_stream};
 const REVOKE_EVERY: u64 = 700;
 const HEARTBEAT_EVERY: u64 = 200;
 const REVOCATIONS_MAX: u64 = 24;
+/// Longer than any run, and shorter than most jumps of a clock: no revocation may expire.
+const CERTIFICATE_LIFE: Duration = Duration::from_hours(6);
 
 pub struct Revocations {
     administrator: Connection,
@@ -89,7 +92,11 @@ impl Revocations {
 }
 
 async fn revoke(registry: &Registry, node: u64) -> bool {
-    let revocation = Revocation { user: user(node), expires: Timestamp::MAX, ..Revocation::default() };
+    // As in `barque revoke`, the record lasts until the certificate expires, and for all of its life by this master's clock.
+    let issued = Timestamp::from_millisecond(EPOCH_MS).unwrap_or_default();
+    let at = base::clock::now().max(Timestamp::UNIX_EPOCH);
+    let expires = at.max(issued) + CERTIFICATE_LIFE;
+    let revocation = Revocation { user: user(node), at, expires, ..Revocation::default() };
     let Ok(change) = records::put(&revocation) else { return false };
     let deadline = Instant::now() + Duration::from_millis(REVOKE_EVERY);
     registry.store.transact(Origin::Client("administrator".into()), Vec::new(), vec![change], deadline).await.is_ok()

@@ -9,7 +9,7 @@ use super::{Action, Moment, Plan, Settings, Step, Target, Trigger};
 use crate::shared::random_stream;
 
 /// Kinds of faults with their weights in a plan that has them.
-const WEIGHTS: [(Action, u32); 36] = [
+const WEIGHTS: [(Action, u32); 38] = [
     (Action::Kill, 8),
     (Action::PowerCut, 12),
     (Action::Stop, 4),
@@ -35,7 +35,9 @@ const WEIGHTS: [(Action, u32); 36] = [
     (Action::LoseSnapshot, 2),
     (Action::LoseRow, 4),
     (Action::CorruptDisk, 4),
-    (Action::Diverge, 4),
+    (Action::Diverge, 2),
+    (Action::GainObject, 2),
+    (Action::LoseFiles, 4),
     (Action::Add, 3),
     (Action::Remove, 3),
     (Action::Replace, 2),
@@ -62,16 +64,23 @@ const GRAY_FAILURES: [Action; 9] = [
 ];
 /// A duration beyond the end of every plan.
 const FOREVER: u64 = 60_000;
+/// The largest jump of a clock in seconds: ten years.
+const CLOCK_JUMP_MAX: u64 = 10 * 365 * 86_400;
 
 /// The plan of a seed of the log.
 pub fn generate(seed: u64) -> Plan {
     let random = &mut random_stream(seed, "plan");
     let settings = Settings { schedule: seed & u64::from(u32::MAX), ..settings(random) };
     let mut steps = faults(random, &settings, settings.duration / 400);
-    if random.random_bool(0.12) {
-        steps.extend(api_address_faults(random, &settings));
+    if settings.level > 1 && random.random_bool(0.2) {
+        steps.extend(compound_damage(random, &settings));
         steps.sort_by_key(|step| step.at);
     }
+    if random.random_bool(0.12) {
+        steps.extend(api_address_faults(random, &settings));
+    }
+    steps.extend(large_clock_jumps(seed, &settings));
+    steps.sort_by_key(|step| step.at);
     Plan { settings, steps, expectations: Vec::new() }
 }
 
@@ -118,6 +127,7 @@ pub fn generate_with_nodes(seed: u64) -> Plan {
             duration: log_uniform(random, 2_000, 16_000),
         });
     }
+    steps.extend(large_clock_jumps(seed, &settings));
     steps.sort_by_key(|step| step.at);
     Plan { settings, steps, expectations: Vec::new() }
 }
@@ -143,6 +153,45 @@ fn faults(random: &mut SmallRng, settings: &Settings, most: u64) -> Vec<Step> {
         steps.push(Step { at: pick(random, &[0, step.at]), ..step });
     }
     steps.sort_by_key(|step| step.at);
+    steps
+}
+
+/// In a quarter of the plans, clocks are wrong by hours to years, and are corrected.
+fn large_clock_jumps(seed: u64, settings: &Settings) -> Vec<Step> {
+    let random = &mut random_stream(seed, "clock jumps");
+    if !random.random_bool(0.25) {
+        return Vec::new();
+    }
+    let mut steps = Vec::new();
+    for _ in 0..random.random_range(1..=3) {
+        steps.push(Step {
+            at: random.random_range(0..settings.duration),
+            trigger: None,
+            action: pick(random, &[Action::ClockAhead, Action::ClockBehind]),
+            targets: vec![pick(random, &[Target::All, Target::All, Target::Leader, Target::Follower(1)])],
+            value: log_uniform(random, 3_600, CLOCK_JUMP_MAX),
+            duration: random.random_range(500..6_000),
+        });
+    }
+    steps
+}
+
+/// An early repair, rollback or move of one master, and more damage during or after it.
+fn compound_damage(random: &mut SmallRng, settings: &Settings) -> Vec<Step> {
+    let victim = Target::Master(random.random_range(1..=settings.masters as usize));
+    let first = step(random, settings, &[Action::GainObject, Action::CorruptDisk, Action::RollBack, Action::Move], 0.0);
+    let first = Step { at: first.at / 4, targets: vec![victim], duration: first.duration.min(400), ..first };
+    let mut steps = Vec::new();
+    for _ in 0..random.random_range(1..=3) {
+        let mut next = step(random, settings, &[Action::CorruptDisk, Action::LoseRow, Action::LoseFiles], 0.0);
+        next.targets = vec![pick(random, &[victim, victim, Target::Leader, Target::Others])];
+        if first.action != Action::Move && random.random_bool(0.7) {
+            next.at = first.at;
+            next.trigger = Some(Trigger { moment: Moment::Refill, of: victim, after: log_uniform(random, 1, 200) });
+        }
+        steps.push(next);
+    }
+    steps.push(first);
     steps
 }
 
@@ -213,7 +262,7 @@ fn step(random: &mut SmallRng, settings: &Settings, actions: &[Action], triggere
         targets.reverse();
     }
     let value = match action {
-        Action::ClockAhead | Action::ClockBehind => log_uniform(random, 1, 100_000),
+        Action::ClockAhead | Action::ClockBehind => log_uniform(random, 1, CLOCK_JUMP_MAX),
         Action::Delay => log_uniform(random, 2, 400),
         Action::Throttle => log_uniform(random, 1_000, 50_000),
         Action::SlowDisk => log_uniform(random, 10, 1_500),
@@ -243,6 +292,8 @@ fn target(random: &mut SmallRng, settings: &Settings, action: Action) -> Target 
     let masters = settings.masters as usize;
     match random.random_range(0..10) {
         0..2 if takes_several => pick(random, &[Target::All, Target::Others, Target::Others]),
+        0..4 if action == Action::LoseFiles => pick(random, &[Target::All, Target::Others]),
+        0 if action == Action::CorruptDisk => pick(random, &[Target::All, Target::Others, Target::Others]),
         0..4 if action == Action::RollBack => Target::Follower(1),
         0..6 => Target::Leader,
         6..9 => Target::Follower(random.random_range(1..masters.max(2))),
