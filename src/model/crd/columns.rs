@@ -6,7 +6,6 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::Error;
 use crate::faults::{Faults, go_float};
 use crate::field_path::FieldPath;
 use crate::jsonpath::JsonPath;
@@ -27,7 +26,8 @@ pub struct Column {
     pub description: String,
     /// Columns with 0 are always shown, others only in wide output.
     pub priority: i32,
-    path: JsonPath,
+    /// `None` for a path that cannot be parsed, which gives empty cells.
+    path: Option<JsonPath>,
 }
 
 impl Column {
@@ -39,26 +39,26 @@ impl Column {
             format: String::new(),
             description: "Time since the object was created.".into(),
             priority: 0,
-            path: JsonPath::parse(".metadata.creationTimestamp").unwrap_or_else(|_| unreachable!("a constant path")),
+            path: JsonPath::parse(".metadata.creationTimestamp").ok(),
         }
     }
 
     /// Reads one of `additionalPrinterColumns`.
-    pub(crate) fn read(column: &Value) -> Result<Self, Error> {
+    pub(crate) fn read(column: &Value) -> Self {
         let text = |key: &str| column[key].as_str().unwrap_or_default().to_owned();
         let path = text("jsonPath");
         let description = match text("description") {
             empty if empty.is_empty() => format!("Custom resource definition column (in JSONPath format): {path}"),
             description => description,
         };
-        Ok(Self {
+        Self {
             name: text("name"),
             ty: text("type"),
             format: text("format"),
             description,
             priority: column["priority"].as_i64().and_then(|priority| i32::try_from(priority).ok()).unwrap_or(0),
-            path: JsonPath::parse(&path)?,
-        })
+            path: JsonPath::parse(&path).ok(),
+        }
     }
 
     /// Validates one of `additionalPrinterColumns`.
@@ -83,17 +83,14 @@ impl Column {
             json_path if !json_path.starts_with('.') => {
                 faults.invalid_text(&path, json_path, "must be a simple json path starting with .");
             }
-            json_path => {
-                if let Err(error) = JsonPath::parse(json_path) {
-                    faults.invalid_text(&path, json_path, format!("is not supported: {error}"));
-                }
-            }
+            _ => {}
         }
     }
 
     /// The cell of an object; null for a missing value, or one of another type. Ages are relative to `now`.
     pub fn cell(&self, object: &Value, now: Timestamp) -> Value {
-        let Some(value) = self.path.find(object).first().copied() else { return Value::Null };
+        let Some(path) = &self.path else { return Value::Null };
+        let Some(value) = path.find(object).first().copied() else { return Value::Null };
         match (self.ty.as_str(), value) {
             ("string", Value::Null) => Value::Null,
             ("string", Value::String(text)) => json!(text),
@@ -141,6 +138,7 @@ mod tests {
             ("string", ".spec.f", json!("1.5")),
             ("string", ".spec.list", json!("[1]")),
             ("string", ".spec.null", json!(null)),
+            ("string", ".spec.s[", json!(null)),
             ("string", ".spec.nope", json!(null)),
             ("string", ".status.conditions[?(@.type==\"Ready\")].status", json!("True")),
             ("integer", ".spec.n", json!(3)),
@@ -152,7 +150,7 @@ mod tests {
             ("date", ".metadata.creationTimestamp", json!("10m")),
             ("date", ".spec.s", json!("<invalid>")),
         ] {
-            let column = Column::read(&json!({"name": "x", "type": ty, "jsonPath": path})).expect("a column");
+            let column = Column::read(&json!({"name": "x", "type": ty, "jsonPath": path}));
             assert_eq!(column.cell(&object, now), cell, "{ty} {path}");
         }
         assert_eq!(cells(&[Column::age()], &object, now), [json!("a"), json!("10m")]);
@@ -167,7 +165,6 @@ mod tests {
             (json!({"name": "a", "type": "string", "format": "x", "jsonPath": ".a"}), "c.format"),
             (json!({"name": "a", "type": "string"}), "c.JSONPath"),
             (json!({"name": "a", "type": "string", "jsonPath": "a"}), "c.JSONPath"),
-            (json!({"name": "a", "type": "string", "jsonPath": ".a..b"}), "c.JSONPath"),
         ] {
             let mut faults = Faults::default();
             Column::check(&column, &FieldPath::at("c"), &mut faults);

@@ -2,8 +2,8 @@
 //!
 //! A subset of upstream's template language (`client-go/util/jsonpath`): fields (`.a`, `.a\.b`, `['a']`), all fields
 //! (`.*`, `[*]`), elements (`[0]`, `[-1]`, `[0,2]`), ranges (`[1:3]`, `[::2]`) and filters
-//! (`[?(@.type=="Ready")]`, `[?(@.type)]`). Missing keys give no values. Other paths are refused when a definition is
-//! written; upstream would store them and show empty columns.
+//! (`[?(@.type=="Ready")]`, `[?(@.type)]`). Missing keys give no values. Other paths give a warning when a definition
+//! is written, and empty columns.
 
 use serde_json::Value;
 

@@ -41,7 +41,8 @@ pub fn read_env_files(
 }
 
 fn read(root: &Path, path: &str) -> io::Result<String> {
-    let (_, opened) = subpath::resolve(root, path, Create::Nothing)?;
+    // An absolute path begins at the root of the volume.
+    let (_, opened) = subpath::resolve(root, path.trim_start_matches('/'), Create::Nothing)?;
     // It leads to what was opened, whatever the pod has put there since.
     let path = format!("/proc/self/fd/{}", opened.as_raw_fd());
     if !fs::metadata(&path)?.is_file() {

@@ -190,7 +190,9 @@ fn env_files_must_be_regular_files_within_an_empty_dir() {
         let env = environment(&mounted.pod, container, &downward(), &bundle, Vec::new()).map_err(|error| error.0)?;
         Ok::<_, String>(env.into_iter().next().map(|variable| variable.value))
     };
-    assert_eq!(value("env", "A", false), Ok(Some("1".to_owned())));
+    for path in ["env", "/env"] {
+        assert_eq!(value(path, "A", false), Ok(Some("1".to_owned())));
+    }
     assert_eq!((value("env", "B", true), value("none", "A", true)), (Ok(None), Ok(None)));
     for (path, reason) in [("none", "not found"), ("link", "outside the volume"), ("pipe", "not a regular file")] {
         assert!(value(path, "A", false).unwrap_err().contains(reason), "{path}");

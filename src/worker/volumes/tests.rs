@@ -82,6 +82,7 @@ fn volume_files_follow_the_items_and_optional_fields_of_their_source() {
     let items = json!({"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}},
         {"path": "d/cpu", "resourceFieldRef": {"containerName": "c", "resource": "limits.cpu"}}]});
     let projected = json!({"sources": [
+        {},
         {"configMap": {"name": "cm", "items": [{"key": "k", "path": "x/y"}]}},
         {"secret": {"name": "s"}}, {"serviceAccountToken": {"path": "token"}},
         {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}},

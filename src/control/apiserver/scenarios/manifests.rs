@@ -79,17 +79,14 @@ async fn pod_update_that_omits_the_default_tolerations_keeps_them() {
 }
 
 #[tokio::test]
-async fn negative_grace_period_is_accepted_with_warning() {
+async fn negative_grace_period_of_a_pod_is_stored_as_one_second() {
     let world = World::new().await;
     let mut hasty = pod("p");
     hasty["spec"]["terminationGracePeriodSeconds"] = json!(-1);
     hasty["spec"]["nodeName"] = json!("n");
     let answer = world.post(PODS, &hasty).await;
-    assert_eq!(answer.expect(201)["spec"]["terminationGracePeriodSeconds"], -1);
-    let told = "299 - \"spec.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and will be treated as 1\"";
-    assert_eq!(answer.warnings(), [told]);
-    let mended = json!({"spec": {"terminationGracePeriodSeconds": 1}});
-    world.patch(&format!("{PODS}/p?dryRun=All"), "merge-patch", &mended).await.expect(200);
+    assert_eq!(answer.expect(201)["spec"]["terminationGracePeriodSeconds"], 1);
+    world.patch(&format!("{PODS}/p"), "strategic-merge-patch", &hasty).await.expect(200);
     let ending = world.delete(&format!("{PODS}/p")).await.expect(200);
     assert_eq!(ending["metadata"]["deletionGracePeriodSeconds"], 1);
 }

@@ -12,7 +12,7 @@ use state::{State, Stored};
 
 use crate::framework::controller_refs::{ControllerRefs, Owner, controller_ref};
 use crate::framework::writes::{background, kind_named};
-use crate::{Context, Error};
+use crate::{Context, Error, pods};
 
 /// Label of a pod with the revision of its template.
 pub(crate) const HASH_LABEL: &str = "controller-revision-hash";
@@ -170,7 +170,7 @@ impl RevisionHistory {
         }
         // The template may have changed meanwhile.
         draft.require_unchanged(stored);
-        draft.commit(&context.store).await?;
+        pods::commit(draft, &context.store).await?;
         Ok(true)
     }
 

@@ -20,6 +20,12 @@ pub fn default(definition: &mut Value) {
         if conversion.is_empty() {
             conversion.insert("strategy".into(), json!("None"));
         }
+        let is_empty = |webhook: &Value| {
+            webhook["clientConfig"].is_null() && list(&webhook["conversionReviewVersions"]).is_empty()
+        };
+        if conversion.get("webhook").is_some_and(is_empty) {
+            conversion.remove("webhook");
+        }
         if let Some(service) = conversion
             .get_mut("webhook")
             .and_then(|webhook| webhook.get_mut("clientConfig"))

@@ -7,6 +7,7 @@
 mod decoding;
 mod defaulting;
 mod model;
+mod paths;
 mod status;
 mod validation;
 mod webhook;
@@ -14,6 +15,7 @@ mod webhook;
 pub use decoding::decode;
 pub use defaulting::{default, prepare_create, prepare_update};
 pub use model::{Conversion, Definition, Version, kind, version_order};
+pub use paths::{unsupported_columns, unsupported_scale_paths};
 pub use status::{CLEANUP_FINALIZER, Removal, TakenNames, begin_removal, is_established, new_status, record_removal};
 pub use validation::{create, update, update_status};
 

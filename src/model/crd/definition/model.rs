@@ -164,8 +164,8 @@ impl Version {
             None => format!("{group}/{name} {kind} is deprecated"),
         });
         let subresources = &version["subresources"];
-        let columns: Result<Vec<Column>, Error> = match list(&version["additionalPrinterColumns"]) {
-            [] => Ok(vec![Column::age()]),
+        let columns = match list(&version["additionalPrinterColumns"]) {
+            [] => vec![Column::age()],
             columns => columns.iter().map(Column::read).collect(),
         };
         Ok(Self {
@@ -174,7 +174,7 @@ impl Version {
             deprecation,
             has_status: subresources["status"].is_object(),
             scale: Scale::read(&subresources["scale"]),
-            columns: columns?,
+            columns,
             selectable: list(&version["selectableFields"])
                 .iter()
                 .filter_map(|field| field["jsonPath"].as_str().map(str::to_owned))

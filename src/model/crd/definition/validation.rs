@@ -434,9 +434,6 @@ fn subresources(subresources: &Value, path: &FieldPath<'_>, faults: &mut Faults)
                 _ => "should be a json path under either .spec or .status".to_owned(),
             };
             faults.invalid_text(&path, json_path, detail);
-        } else if json_path.split('.').skip(1).any(str::is_empty) || json_path.contains(['[', ']']) {
-            // Upstream stores such a path and then finds no value with it.
-            faults.invalid_text(&path, json_path, "must be a json path in the dot notation");
         }
     }
 }

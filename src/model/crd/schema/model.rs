@@ -195,8 +195,6 @@ pub struct Schema {
     pub extensions: Extensions,
     /// Value validations; most schemas have none.
     pub validations: Option<Box<ValueValidations>>,
-    /// Whether `externalDocs` was given: it is not kept, but not allowed everywhere.
-    pub(crate) external_docs: bool,
 }
 
 impl Schema {

@@ -96,7 +96,6 @@ impl Parser {
             additional,
             items,
             validations: (validations != ValueValidations::default()).then(|| Box::new(validations)),
-            external_docs: map.get("externalDocs").is_some_and(|docs| !docs.is_null()),
             extensions,
         })
     }

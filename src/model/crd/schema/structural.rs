@@ -115,7 +115,6 @@ fn type_name(schema: &Schema) -> Value {
 fn names_only(metadata: &Schema) -> bool {
     let named = metadata.properties.keys().all(|name| name == "name" || name == "generateName");
     let rest = Schema { ty: None, default: None, properties: Default::default(), ..metadata.clone() };
-    let rest = Schema { external_docs: false, ..rest };
     named && rest == Schema::default()
 }
 
@@ -178,14 +177,14 @@ fn nested(schema: &Schema, skip_any_of: bool, path: &FieldPath<'_>, faults: &mut
         nested(child, false, &properties.key(name), faults);
     }
     let extensions = &schema.extensions;
+    let allows_additional = matches!(schema.additional, Additional::Allowed(true) | Additional::Schema(_));
     for (said, key, should) in [
         (schema.ty.is_some(), "type", "empty"),
-        (schema.additional != Additional::Unspecified, "additionalProperties", "undefined"),
+        (allows_additional, "additionalProperties", "undefined"),
         (schema.default.is_some(), "default", "undefined"),
         (!schema.title.is_empty(), "title", "empty"),
         (!schema.description.is_empty(), "description", "empty"),
         (schema.nullable, "nullable", "false"),
-        (schema.external_docs, "externalDocs", "undefined"),
         (extensions.preserve_unknown_fields, "x-kubernetes-preserve-unknown-fields", "false"),
         (extensions.embedded_resource, "x-kubernetes-embedded-resource", "false"),
         (extensions.int_or_string, "x-kubernetes-int-or-string", "false"),

@@ -77,8 +77,16 @@ fn nested_pod_fields_are_defaulted() {
         (container(json!({"image": "a:1"})), "/spec/containers/0/imagePullPolicy", json!("IfNotPresent")),
         (container(json!({"image": "host:5000/a"})), "/spec/containers/0/imagePullPolicy", json!("Always")),
         (container(json!({"image": "host:5000/a:1"})), "/spec/containers/0/imagePullPolicy", json!("IfNotPresent")),
-        (container(json!({"image": "a@sha256:00"})), "/spec/containers/0/imagePullPolicy", json!("IfNotPresent")),
-        (container(json!({"image": "a:latest@sha256:00"})), "/spec/containers/0/imagePullPolicy", json!("Always")),
+        (
+            container(json!({"image": format!("a@sha256:{:064}", 0)})),
+            "/spec/containers/0/imagePullPolicy",
+            json!("IfNotPresent"),
+        ),
+        (
+            container(json!({"image": format!("a:latest@sha256:{:064}", 0)})),
+            "/spec/containers/0/imagePullPolicy",
+            json!("Always"),
+        ),
         (container(json!({"imagePullPolicy": "Never"})), "/spec/containers/0/imagePullPolicy", json!("Never")),
         (
             container(json!({"ports": [{"containerPort": 80}]})),

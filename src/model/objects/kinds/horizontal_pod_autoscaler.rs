@@ -3,10 +3,14 @@
 //! Follows `pkg/apis/autoscaling/v2/defaults.go`, `pkg/apis/autoscaling/validation/validation.go`,
 //! `pkg/apis/autoscaling/v1/conversion.go` and `pkg/registry/autoscaling/horizontalpodautoscaler/strategy.go`.
 
+mod annotations;
+
 use serde_json::{Map, Value, json};
 
 use super::declaration::DefaultValue::Number;
 use super::declaration::{Conversion, Declaration};
+use super::resource_names;
+use super::workload::counters;
 use crate::canonical;
 use crate::columns::{self, AGE, Column, NAME};
 use crate::quantity::Quantity;
@@ -111,6 +115,15 @@ fn validate(faults: &mut Faults, value: &Value) {
         faults.invalid("spec.maxReplicas", most, "must be greater than or equal to `minReplicas`");
     }
     reference(faults, "spec.scaleTargetRef", &spec["scaleTargetRef"]);
+    faults.tolerate(|faults| {
+        let target = &spec["scaleTargetRef"];
+        let version = text(target, "apiVersion");
+        let has_group = version.split_once('/').is_some_and(|(group, _)| !group.is_empty());
+        if !has_group && target["kind"] != "ReplicationController" {
+            faults.invalid("spec.scaleTargetRef.apiVersion", &json!(version), "apiVersion must specify API group");
+        }
+        counters(faults, &value["status"], &["currentReplicas", "desiredReplicas"]);
+    });
     for (path, metric) in list("spec.metrics", &spec["metrics"]) {
         self::metric(faults, &path, metric);
     }
@@ -122,6 +135,10 @@ fn validate(faults: &mut Faults, value: &Value) {
 fn reference(faults: &mut Faults, path: &str, reference: &Value) {
     for key in ["kind", "name"] {
         faults.needs_name(&format!("{path}.{key}"), &reference[key], names::path_segment);
+    }
+    if text(reference, "apiVersion").matches('/').count() > 1 {
+        let path = format!("{path}.apiVersion");
+        faults.tolerate(|faults| faults.invalid(&path, &reference["apiVersion"], "unexpected GroupVersion string"));
     }
 }
 
@@ -151,6 +168,10 @@ fn metric(faults: &mut Faults, path: &str, metric: &Value) {
         "ContainerResource" => {
             faults.needs(&at("name"), &source["name"]);
             faults.needs(&at("container"), &source["container"]);
+            faults.tolerate(|faults| {
+                resource_names::in_container(faults, &at("name"), text(source, "name"));
+                faults.may_be_named(&at("container"), &source["container"], names::dns_label);
+            });
         }
         _ => {
             faults.needs_name(&at("metric.name"), &source["metric"]["name"], names::path_segment);
@@ -235,6 +256,11 @@ fn to_v2(map: &mut Map<String, Value>) {
         let annotations = object(map.get_mut("metadata")).and_then(|metadata| object(metadata.get_mut("annotations")));
         let text = annotations.and_then(|annotations| annotations.remove(key));
         let value: Option<Value> = text.and_then(|text| serde_json::from_str(text.as_str()?).ok());
+        let value = match key {
+            METRICS => value.map(annotations::metrics_to_v2),
+            BEHAVIOR => value.map(annotations::behavior_to_v2),
+            _ => value,
+        };
         let message = format!("k8s.io.api.autoscaling.v2.HorizontalPodAutoscaler{part}");
         value.filter(|value| canonical::check_message(&message, &json!({field: value})).is_ok()).unwrap_or_default()
     };
@@ -253,6 +279,8 @@ fn to_v2(map: &mut Map<String, Value>) {
         }
     }
     if let Some(status) = object(map.get_mut("status")) {
+        // Only version 1 writes a count of 0.
+        status.retain(|key, value| key != "currentReplicas" || *value != 0);
         let percent = status.remove("currentCPUUtilizationPercentage").filter(Value::is_number);
         if current.is_array() {
             status.insert("currentMetrics".into(), current);
@@ -286,6 +314,7 @@ fn to_v1(map: &mut Map<String, Value>) {
         }
     }
     if let Some(status) = object(map.get_mut("status")) {
+        set_default(status, "currentReplicas", 0);
         let current = status.remove("currentMetrics").unwrap_or_default();
         let percent = values::list(&current).iter().find(|metric| is_cpu(metric));
         let percent = percent.map(|metric| metric["resource"]["current"]["averageUtilization"].clone());
@@ -359,13 +388,16 @@ mod tests {
         let stored = json!({
             "metadata": {"name": "a"},
             "spec": {"maxReplicas": 3, "metrics": [cpu(&json!(50)), pods], "behavior": {"scaleUp": {"selectPolicy": "Min"}}},
-            "status": {"desiredReplicas": 1, "conditions": [{"type": "AbleToScale", "status": "True"}],
+            "status": {"currentReplicas": 1, "desiredReplicas": 1, "conditions": [{"type": "AbleToScale", "status": "True"}],
                 "currentMetrics": [{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]},
         });
         let mut value = stored.clone();
         to_v1(value.as_object_mut().unwrap());
         assert_eq!(value["spec"], json!({"maxReplicas": 3, "targetCPUUtilizationPercentage": 50}));
-        assert_eq!(value["status"], json!({"desiredReplicas": 1, "currentCPUUtilizationPercentage": 7}));
+        assert_eq!(
+            value["status"],
+            json!({"currentReplicas": 1, "desiredReplicas": 1, "currentCPUUtilizationPercentage": 7})
+        );
         assert_eq!(value["metadata"]["annotations"].as_object().unwrap().len(), 4);
         to_v2(value.as_object_mut().unwrap());
         value["metadata"].as_object_mut().unwrap().remove("annotations");
@@ -373,5 +405,28 @@ mod tests {
         let mut bare = json!({"spec": {"maxReplicas": 1}});
         to_v2(bare.as_object_mut().unwrap());
         assert_eq!(bare["spec"]["metrics"], json!([cpu(&json!(80))]));
+    }
+
+    #[test]
+    fn annotations_in_upstream_format_become_fields() {
+        let service = json!({"kind": "Service", "name": "s"});
+        let metrics = json!([
+            {"type": "Resource", "resource": {"name": "cpu", "targetAverageUtilization": 60}},
+            {"type": "External", "external": {"metricName": "m", "metricSelector": {}, "targetAverageValue": "2"}},
+            {"type": "Object", "object": {"metricName": "m", "target": service, "targetValue": "3"}},
+        ]);
+        let behavior = json!({"ScaleUp": {"Policies": [{"Type": "Pods", "Value": 1, "PeriodSeconds": 5}]}});
+        let mut value =
+            json!({"metadata": {"annotations": {METRICS: metrics.to_string(), BEHAVIOR: behavior.to_string()}}});
+        to_v2(value.as_object_mut().unwrap());
+        let external =
+            json!({"metric": {"name": "m", "selector": {}}, "target": {"type": "AverageValue", "averageValue": "2"}});
+        let object =
+            json!({"metric": {"name": "m"}, "describedObject": service, "target": {"type": "Value", "value": "3"}});
+        let expected = json!({
+            "metrics": [cpu(&json!(60)), {"type": "External", "external": external}, {"type": "Object", "object": object}],
+            "behavior": {"scaleUp": {"policies": [{"type": "Pods", "value": 1, "periodSeconds": 5}]}},
+        });
+        assert_eq!(value["spec"], expected);
     }
 }

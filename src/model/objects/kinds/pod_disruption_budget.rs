@@ -5,15 +5,16 @@
 use serde_json::{Value, json};
 
 use super::declaration::Declaration;
-use super::label_selector;
 use super::workload::{counters, number_or_percent};
+use super::{conditions, label_selector};
 use crate::columns::{self, AGE, Column, NAME};
-use crate::validation::Faults;
+use crate::validation::{Faults, names};
 
 pub(super) static POD_DISRUPTION_BUDGET: Declaration = Declaration {
     short_names: &["pdb"],
     status: true,
     generation: true,
+    validate_name: names::path_segment,
     validate: Some(validate),
     prepare_create: Some(|value| {
         value["status"] = json!({"disruptionsAllowed": 0, "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0});
@@ -44,6 +45,7 @@ fn validate(faults: &mut Faults, value: &Value) {
     faults.one_of("spec.unhealthyPodEvictionPolicy", &spec["unhealthyPodEvictionPolicy"], &policies);
     let fields = ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
     counters(faults, &value["status"], &fields);
+    faults.tolerate(|faults| conditions::validate(faults, "status.conditions", &value["status"]["conditions"]));
 }
 
 fn bound(object: &Value, key: &str) -> String {

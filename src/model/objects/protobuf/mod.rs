@@ -389,6 +389,10 @@ fn message_of(api_version: &str, name: &str) -> Option<&'static Message> {
     if META.contains(&name) {
         return fields::message(&format!("k8s.io.apimachinery.pkg.apis.meta.v1.{name}"));
     }
+    // Both versions of Eviction have the same fields.
+    if api_version == "policy/v1beta1" && name == "Eviction" {
+        return message_of("policy/v1", name);
+    }
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let package = match group {
         "" => "core",

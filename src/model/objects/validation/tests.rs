@@ -228,8 +228,10 @@ fn bad_pods_are_refused() {
             vec!["spec.initContainers[0].livenessProbe: Forbidden: may not be set for init containers"],
         ),
         (
-            pod(json!({"initContainers": [{"name": "i", "image": "i", "restartPolicy": "Never"}]})),
-            vec!["spec.initContainers[0].restartPolicy: Unsupported value: \"Never\": supported values: \"Always\""],
+            pod(json!({"initContainers": [{"name": "i", "image": "i", "restartPolicy": "Maybe"}]})),
+            vec![
+                "spec.initContainers[0].restartPolicy: Unsupported value: \"Maybe\": supported values: \"Always\", \"Never\", \"OnFailure\"",
+            ],
         ),
     ] {
         check_create("Pod", value, &expected);
@@ -419,10 +421,7 @@ fn bad_volumes_are_refused() {
             json!({"downwardAPI": {"items": [{"path": "p"}]}}),
             vec!["spec.volumes[0].downwardAPI.items[0]: Required value: one of fieldRef"],
         ),
-        (
-            json!({"projected": {"sources": [{}]}}),
-            vec!["spec.volumes[0].projected.sources[0]: Required value: must specify a volume type"],
-        ),
+        (json!({"projected": {"sources": [{}]}}), vec![]),
         (
             json!({"projected": {"sources": [{"serviceAccountToken": {"path": "t", "expirationSeconds": 5}}]}}),
             vec![

@@ -17,8 +17,7 @@ pub(crate) type Allocation = BTreeMap<String, ResourceRequirements>;
 
 /// The resources in the spec, of the containers that can be resized.
 pub(crate) fn requested(pod: &Pod) -> Allocation {
-    let sidecars = view::init_containers(pod).iter().filter(|it| view::is_sidecar(it));
-    let containers = view::spec(pod).containers.iter().chain(sidecars);
+    let containers = view::spec(pod).containers.iter().chain(view::init_containers(pod));
     containers.map(|it| (it.name.clone(), it.resources.clone().unwrap_or_default())).collect()
 }
 

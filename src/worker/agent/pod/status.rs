@@ -268,7 +268,7 @@ fn conditions(input: &StatusInput<'_>, phase: &str, init: &[Value], regular: &[V
     let mut due = view::spec(pod)
         .containers
         .iter()
-        .chain(view::init_containers(pod).iter().filter(|it| view::is_sidecar(it)))
+        .chain(view::init_containers(pod))
         .filter(|it| observed.latest(&it.name).is_some_and(|instance| is_resizing(it, instance)));
     if let Some(first) = due.next() {
         let retry = record.container(&first.name).and_then(|it| it.resize_retry.as_ref());

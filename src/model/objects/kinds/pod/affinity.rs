@@ -111,6 +111,13 @@ pub(in crate::kinds) fn node_selector(faults: &mut Faults, path: &str, selector:
     }
     for (path, term) in list(&path, &selector["nodeSelectorTerms"]) {
         node_term(faults, &path, term);
+        faults.tolerate(|faults| {
+            for (path, expression) in list(&format_args!("{path}.matchExpressions"), &term["matchExpressions"]) {
+                for (path, value) in list(&format_args!("{path}.values"), &expression["values"]) {
+                    faults.may_be_named(&path, value, names::label_value);
+                }
+            }
+        });
     }
 }
 
@@ -130,6 +137,10 @@ fn node_term(faults: &mut Faults, path: &str, term: &Value) {
         if text(expression, "key") != "metadata.name" {
             faults.invalid(&format!("{path}.key"), &expression["key"], "not a valid field selector key");
         }
+        faults.tolerate(|faults| {
+            faults.supported(&format_args!("{path}.operator"), &expression["operator"], &["In", "NotIn"]);
+            faults.needs_name(&format_args!("{path}.values[0]"), &expression["values"][0], names::dns_subdomain);
+        });
         let values = expression["values"].as_array().map_or(0, Vec::len);
         if values != 1 {
             faults.required(
@@ -214,8 +225,6 @@ pub(in crate::kinds) fn topology_spread(faults: &mut Faults, path: &str, constra
         faults.positive(&format_args!("{path}.maxSkew"), &constraint["maxSkew"]);
         if key.is_empty() {
             faults.required(&format!("{path}.topologyKey"), "can not be empty");
-        } else {
-            faults.named(&format_args!("{path}.topologyKey"), key, names::label_key(key));
         }
         faults.one_of(&format_args!("{path}.whenUnsatisfiable"), &json!(when), &["DoNotSchedule", "ScheduleAnyway"]);
         faults.positive(&format_args!("{path}.minDomains"), &constraint["minDomains"]);

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use serde_json::{Value, json};
 
-use super::volumes::{Volumes, relative};
+use super::volumes::{Volumes, no_parents, relative};
 use super::{downward_api, security};
 use crate::kinds::resource_names::{self, is_huge_page, is_overcommitted};
 use crate::quantity::Quantity;
@@ -118,10 +118,18 @@ fn environment(faults: &mut Faults, path: &str, container: &Value) {
         match kinds.as_slice() {
             [] => faults.invalid(&path, &json!(""), "must specify one of: `configMapRef` or `secretRef`"),
             [kind] => {
-                faults.needs_name(&format_args!("{path}.{kind}.name"), &source[*kind]["name"], names::dns_subdomain);
+                faults.needs_name(&format_args!("{path}.{kind}.name"), &source[*kind]["name"], source_name);
             }
             _ => faults.invalid(&path, &json!(""), "may not have more than one field specified at a time"),
         }
+    }
+}
+
+/// The name in `envFrom` may end with a dash, as it does when a chart leaves out the suffix of an optional source.
+fn source_name(name: &str) -> Vec<String> {
+    match name.strip_suffix('-') {
+        Some(prefix) if !prefix.is_empty() => names::dns_subdomain(&format!("{prefix}a")),
+        _ => names::dns_subdomain(name),
     }
 }
 
@@ -155,7 +163,8 @@ fn value_from(faults: &mut Faults, path: &str, variable: &Value) {
             _ => {
                 faults.needs(&format_args!("{path}.key"), &reference["key"]);
                 faults.needs_name(&format_args!("{path}.volumeName"), &reference["volumeName"], names::dns_label);
-                super::volumes::local_path(faults, &format_args!("{path}.path"), text(reference, "path"));
+                faults.needs(&format_args!("{path}.path"), &reference["path"]);
+                no_parents(faults, &format_args!("{path}.path"), text(reference, "path"));
             }
         }
     }

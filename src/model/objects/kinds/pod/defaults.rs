@@ -1,5 +1,8 @@
 //! Defaults of pods and pod templates.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use serde_json::{Map, Value, json};
 
 use crate::quantity::Quantity;
@@ -35,6 +38,11 @@ pub(in crate::kinds) fn spec(spec: &mut Map<String, Value>) {
 /// Defaults of pods only, not of templates.
 pub(super) fn spec_of_pod(spec: &mut Map<String, Value>) {
     set_default(spec, "enableServiceLinks", true);
+    if let Some(grace) = spec.get_mut("terminationGracePeriodSeconds")
+        && grace.as_i64().is_some_and(|seconds| seconds < 0)
+    {
+        *grace = json!(1);
+    }
     let host_network = spec.get("hostNetwork").and_then(Value::as_bool).unwrap_or(false);
     for list in ["initContainers", "containers"] {
         for container in objects(spec.get_mut(list)) {
@@ -51,18 +59,23 @@ pub(super) fn spec_of_pod(spec: &mut Map<String, Value>) {
     }
 }
 
-/// Whether an image has the tag `latest`, or neither tag nor digest.
-fn is_latest(image: &str) -> bool {
-    let (name, digest) = image.split_once('@').map_or((image, ""), |(name, digest)| (name, digest));
-    let last = name.rsplit('/').next().unwrap_or(name);
-    match last.split_once(':') {
-        Some((_, tag)) => tag == "latest",
-        None => digest.is_empty() && !name.is_empty(),
-    }
-}
+/// Valid image references with the tag `latest`, or with neither tag nor digest.
+static LATEST: LazyLock<Regex> = LazyLock::new(|| {
+    let label = "[a-zA-Z0-9]+(-+[a-zA-Z0-9]+)*";
+    let registry = format!(r"({label}(\.{label})*|\[[a-fA-F0-9:]+\])(:[0-9]+)?");
+    let segment = "[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*";
+    let digest = "sha(256:[a-f0-9]{64}|384:[a-f0-9]{96}|512:[a-f0-9]{128})";
+    Regex::new(&format!("^({registry}/)?{segment}(/{segment})*(:latest(@{digest})?)?$")).expect("a constant pattern")
+});
 
-fn pull_policy(image: Option<&Value>) -> &'static str {
-    if is_latest(image.and_then(Value::as_str).unwrap_or("")) { "Always" } else { "IfNotPresent" }
+fn set_pull_policy(map: &mut Map<String, Value>, policy_key: &str, image_key: &str) {
+    if map.get(policy_key).and_then(Value::as_str).is_some_and(|policy| !policy.is_empty()) {
+        return;
+    }
+    let image = map.get(image_key).and_then(Value::as_str).unwrap_or("");
+    let is_image_id = image.len() == 64 && image.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let policy = if LATEST.is_match(image) && !is_image_id { "Always" } else { "IfNotPresent" };
+    set_default(map, policy_key, policy);
 }
 
 /// `serviceAccount` is the old name of `serviceAccountName`. Upstream keeps both equal; the new one takes precedence.
@@ -77,8 +90,7 @@ fn mirror_account(spec: &mut Map<String, Value>) {
 }
 
 fn container(container: &mut Map<String, Value>) {
-    let policy = pull_policy(container.get("image"));
-    set_default(container, "imagePullPolicy", policy);
+    set_pull_policy(container, "imagePullPolicy", "image");
     set_default(container, "terminationMessagePath", "/dev/termination-log");
     set_default(container, "terminationMessagePolicy", "File");
     set_default(container, "resources", json!({}));
@@ -162,8 +174,7 @@ fn volume(volume: &mut Map<String, Value>) {
         set_default(source, "type", "");
     }
     if let Some(source) = object(volume.get_mut("image")) {
-        let policy = pull_policy(source.get("reference"));
-        set_default(source, "pullPolicy", policy);
+        set_pull_policy(source, "pullPolicy", "reference");
     }
     if let Some(claim) = object(volume.get_mut("ephemeral"))
         .and_then(|source| object(source.get_mut("volumeClaimTemplate")))

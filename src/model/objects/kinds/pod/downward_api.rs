@@ -66,6 +66,8 @@ pub(super) fn field(faults: &mut Faults, path: &str, reference: &Value, supporte
         }
         Some(("metadata.labels", key)) => return faults.named(path, key, names::label_key(key)),
         Some(_) => format!("field label does not support subscript: {given}"),
+        // The first name of `spec.nodeName`.
+        None if given == "spec.host" => return faults.one_of(&at, &json!("spec.nodeName"), supported),
         None if !FIELDS.contains(&given) => format!("field label not supported: {given}"),
         None => return faults.one_of(&at, &reference["fieldPath"], supported),
     };

@@ -7,11 +7,14 @@ mod container;
 pub(crate) mod defaults;
 mod dns;
 mod downward_api;
+mod gated;
 mod pod_level_resources;
 pub(crate) mod resize;
 mod security;
 pub(crate) mod service_account;
+mod status;
 mod table;
+pub(in crate::kinds) mod tolerated;
 mod unsupported;
 pub(crate) mod validation;
 pub(in crate::kinds) mod volumes;
@@ -54,7 +57,7 @@ pub(super) static POD: Declaration = Declaration {
     admission_defaults: Some(admission::set_defaults),
     validate: Some(validation::create),
     validate_update: Some(validation::update),
-    validate_without_spec: Some(app_armor::validate_update),
+    validate_without_spec: Some(validation::metadata_and_status),
     warn: Some(|found, old, pod| {
         // Warnings about updates would be frequent, and seldom read by people.
         if let Some(old) = old {

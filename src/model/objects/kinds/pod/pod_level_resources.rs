@@ -22,11 +22,13 @@ pub(super) fn set_defaults(spec: &mut Value) {
     }
 }
 
-/// Keeps the field on updates of clients that do not know it.
+/// Keeps the field on updates of clients that do not know it, and its defaults for those that leave them out.
 pub(super) fn prepare_update(old: &Value, new: &mut Value) {
     let resources = &old["spec"]["resources"];
     if new["spec"]["resources"].is_null() && !resources.is_null() {
         ensure_map(new, "spec").insert("resources".into(), resources.clone());
+    } else if new["spec"]["resources"] != *resources {
+        set_defaults(&mut new["spec"]);
     }
 }
 

@@ -6,10 +6,12 @@
 use serde_json::{Map, Value, json};
 
 use super::validation;
+use crate::kinds::equality::is_equal;
 use crate::qos::qos_class;
 use crate::validation::{Faults, text};
 use crate::values::{self, object, objects, set_or_remove};
 
+const CONTAINER: &str = "k8s.io.api.core.v1.Container";
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 
 /// Copies resources and resize policies of the containers from `given` to `pod`. A list of other containers is copied
@@ -82,11 +84,11 @@ pub(crate) fn validate(faults: &mut Faults, old: &Value, new: &Value) {
         let of = |pod: &Value| pod["spec"][list].as_array().cloned().unwrap_or_default();
         for (at, (old, new)) in of(old).iter().zip(&of(new)).enumerate() {
             let sidecar = list == "initContainers" && text(old, "restartPolicy") == "Always";
-            if list == "initContainers" && !sidecar {
-                if old != new {
-                    faults.forbidden("spec", "resources for non-sidecar init containers are immutable");
-                }
-                continue;
+            let policies = values::list(&new["resizePolicy"]);
+            let restarts = policies.iter().any(|policy| policy["restartPolicy"] == "RestartContainer");
+            if list == "initContainers" && !sidecar && restarts && !is_equal(CONTAINER, old, new) {
+                let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+                faults.forbidden(&format!("spec.{list}[{at}]"), detail);
             }
             for side in ["requests", "limits"] {
                 let (before, after) = (&old["resources"][side], &new["resources"][side]);
@@ -95,7 +97,7 @@ pub(crate) fn validate(faults: &mut Faults, old: &Value, new: &Value) {
                     faults.forbidden(&path, format!("resource {side} cannot be removed"));
                 }
             }
-            if rest(old) != rest(new) {
+            if !is_equal(CONTAINER, &rest(old), &rest(new)) {
                 let what = if sidecar { "resources for sidecar containers" } else { "resources" };
                 faults.forbidden("spec", format!("only cpu and memory {what} are mutable"));
             }
@@ -214,7 +216,13 @@ mod tests {
         let more = pod(one(json!({"requests": {"cpu": "2"}})), json!({}));
         assert_eq!(found(&silent, &more), ["spec: Forbidden: Pod running on node without support for resize"]);
         let mut init = old.clone();
-        init["spec"]["initContainers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
-        assert_eq!(found(&old, &init), ["spec: Forbidden: resources for non-sidecar init containers are immutable"]);
+        init["spec"]["initContainers"][0]["resources"]["limits"]["cpu"] = json!("2");
+        assert_eq!(found(&old, &init), [""; 0]);
+        let mut old = old;
+        for pod in [&mut old, &mut init] {
+            pod["spec"]["initContainers"][0]["resizePolicy"] =
+                json!([{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]);
+        }
+        assert!(found(&old, &init)[0].ends_with("RestartContainer cannot be resized"));
     }
 }

@@ -106,10 +106,12 @@ impl Walk<'_> {
             | ("VolumeProjection", "clusterTrustBundle" | "podCertificate")
             | ("LifecycleHandler", "tcpSocket")
             | ("PersistentVolumeClaimSpec", "volumeAttributesClassName") => (is_set, NO_EFFECT),
-            // In an init container it makes a sidecar.
+            // `Always` makes an init container a sidecar.
             ("Container", "restartPolicy") => {
                 let is_init = self.path.rsplit('.').nth(1).is_some_and(|list| list.starts_with("initContainers["));
-                (!is_init && *value != self.spec["restartPolicy"], NO_EFFECT)
+                let of_pod = &self.spec["restartPolicy"];
+                let is_applied_to_init = value == "Always" || (value == "OnFailure" && of_pod == "Always");
+                (value != of_pod && !(is_init && is_applied_to_init), NO_EFFECT)
             }
             ("HTTPGetAction", "protocol") => (is_set && *value != "HTTP1", "not supported by Barque: HTTP/1.1 is used"),
             ("GRPCAction", "mode") => (*value == "TLS", "not supported by Barque: the probe does not use TLS"),

@@ -8,7 +8,8 @@ use serde_json::{Map, Value, json};
 
 use super::container::{Surroundings, container, probes_and_hooks, resize_policies, resources};
 use super::volumes::volumes;
-use super::{affinity, app_armor, dns, security};
+use super::{affinity, app_armor, dns, gated, security, status, tolerated};
+use crate::kinds::equality::is_equal_field;
 use crate::validation::{Faults, is_empty, list, names, text};
 use crate::values;
 
@@ -19,6 +20,7 @@ pub(in crate::kinds) fn create(faults: &mut Faults, pod: &Value) {
     spec(faults, "spec", &pod["spec"], true);
     annotations(faults, "metadata.annotations", &pod["metadata"]["annotations"]);
     app_armor::validate(faults, "", pod);
+    faults.tolerate(|faults| tolerated::validate(faults, "", pod));
     if pod["spec"]["ephemeralContainers"].as_array().is_some_and(|list| !list.is_empty()) {
         faults.forbidden("spec.ephemeralContainers", "cannot be set on create");
     }
@@ -42,7 +44,7 @@ pub(in crate::kinds) fn annotations(faults: &mut Faults, path: &str, annotations
 pub(in crate::kinds) fn spec(faults: &mut Faults, path: &str, spec: &Value, is_pod: bool) {
     let at = |field: &str| format!("{path}.{field}");
     let pod = Surroundings {
-        volumes: volumes(faults, &at("volumes"), &spec["volumes"]),
+        volumes: volumes(faults, &at("volumes"), &spec["volumes"], is_pod),
         claims: list("", &spec["resourceClaims"]).map(|(_, claim)| text(claim, "name")).collect(),
         own_users: spec["hostUsers"] == false,
         // A negative period counts as one second.
@@ -182,9 +184,11 @@ fn containers(faults: &mut Faults, path: &str, spec: &Value, pod: &Surroundings<
                 }
             }
             if kind == "initContainers" {
-                faults.one_of(&format_args!("{path}.restartPolicy"), &part["restartPolicy"], &["Always"]);
-            }
-            if kind == "initContainers" {
+                faults.one_of(
+                    &format_args!("{path}.restartPolicy"),
+                    &part["restartPolicy"],
+                    &["Always", "Never", "OnFailure"],
+                );
                 // Init containers run one after the other, and can use the same port.
                 host_ports = HashSet::new();
             } else if kind == "containers" && spec["hostNetwork"] == true {
@@ -274,10 +278,20 @@ const CHANGES: &str = "pod updates may not change fields other than `spec.contai
                        `spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),\
                        `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
+/// Validates an update of a pod apart from its spec.
+pub(super) fn metadata_and_status(faults: &mut Faults, old: &Value, new: &Value) {
+    app_armor::validate_update(faults, old, new);
+    faults.tolerate(|faults| {
+        annotations(faults, "metadata.annotations", &new["metadata"]["annotations"]);
+        tolerated::validate_annotation_update(faults, old, new);
+        status::validate(faults, old, new);
+    });
+}
+
 /// Validates an update of a pod, whose spec is immutable except for images, deadlines, tolerations and scheduling
 /// gates.
 pub(in crate::kinds) fn update(faults: &mut Faults, old: &Value, new: &Value) {
-    app_armor::validate_update(faults, old, new);
+    metadata_and_status(faults, old, new);
     let (Some(before), Some(after)) = (old["spec"].as_object(), new["spec"].as_object()) else {
         faults.immutable("spec", &old["spec"], &new["spec"]);
         return;
@@ -318,10 +332,17 @@ pub(in crate::kinds) fn update(faults: &mut Faults, old: &Value, new: &Value) {
         // A pod with scheduling gates is not scheduled yet, so its node selector may become narrower.
         put_back(&mut munged, before, "nodeSelector");
     }
+    if gated && gated::changes_only_node_affinity(&old["spec"]["affinity"], &new["spec"]["affinity"]) {
+        gated::validate_affinity(faults, &old["spec"]["affinity"], &new["spec"]["affinity"]);
+        put_back(&mut munged, before, "affinity");
+    }
+    let is_unchanged = |key: &str| {
+        is_equal_field("k8s.io.api.core.v1.PodSpec", key, &old["spec"][key], munged.get(key).unwrap_or(&Value::Null))
+    };
     let changed: Vec<String> = before
         .keys()
         .chain(munged.keys().filter(|key| !before.contains_key(*key)))
-        .filter(|key| before.get(*key) != munged.get(*key))
+        .filter(|key| !is_unchanged(key))
         .map(|key| format!("spec.{key}"))
         .collect();
     if !changed.is_empty() {
@@ -358,7 +379,7 @@ fn deadline(faults: &mut Faults, old: &Value, new: &Value) {
             faults.invalid(PATH, new, "must be less than or equal to previous value");
         }
         (Some(_), None) => faults.invalid(PATH, new, "must not update from a positive integer to nil value"),
-        _ => {}
+        _ => faults.tolerate(|faults| faults.positive(PATH, new)),
     }
 }
 

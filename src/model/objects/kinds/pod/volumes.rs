@@ -17,7 +17,7 @@ use crate::validation::{Faults, is_empty, list, names, text};
 pub(super) type Volumes<'a> = BTreeMap<&'a str, &'a Value>;
 
 /// Validates the volumes of a pod spec, and returns them.
-pub(super) fn volumes<'a>(faults: &mut Faults, path: &str, volumes: &'a Value) -> Volumes<'a> {
+pub(super) fn volumes<'a>(faults: &mut Faults, path: &str, volumes: &'a Value, is_pod: bool) -> Volumes<'a> {
     let mut seen = Volumes::new();
     for (path, volume) in list(path, volumes) {
         let name = text(volume, "name");
@@ -28,6 +28,10 @@ pub(super) fn volumes<'a>(faults: &mut Faults, path: &str, volumes: &'a Value) -
             if seen.insert(name, volume).is_some() {
                 faults.duplicate(&format!("{path}.name"), &volume["name"]);
             }
+        }
+        // Admission may still give the pods of a template their image.
+        if is_pod && volume["image"].is_object() {
+            faults.needs(&format_args!("{path}.image.reference"), &volume["image"]["reference"]);
         }
         let sources: Vec<(&String, &Value)> = volume
             .as_object()
@@ -50,7 +54,7 @@ pub(super) fn volumes<'a>(faults: &mut Faults, path: &str, volumes: &'a Value) -
 }
 
 /// Required fields of volume sources.
-const NEEDED: [(&str, &[&str]); 22] = [
+const NEEDED: [(&str, &[&str]); 21] = [
     ("awsElasticBlockStore", &["volumeID"]),
     ("azureDisk", &["diskName", "diskURI"]),
     ("azureFile", &["secretName", "shareName"]),
@@ -62,7 +66,6 @@ const NEEDED: [(&str, &[&str]); 22] = [
     ("gitRepo", &["repository"]),
     ("glusterfs", &["endpoints", "path"]),
     ("hostPath", &["path"]),
-    ("image", &["reference"]),
     ("iscsi", &["targetPortal", "iqn"]),
     ("nfs", &["server", "path"]),
     ("persistentVolumeClaim", &["claimName"]),
@@ -137,10 +140,7 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
         for kind in kinds.iter().skip(1) {
             faults.forbidden(&format!("{path}.{kind}"), "may not specify more than 1 volume type per source");
         }
-        let Some(kind) = kinds.first() else {
-            faults.required(&path, "must specify a volume type");
-            continue;
-        };
+        let Some(kind) = kinds.first() else { continue };
         let path = format!("{path}.{kind}");
         let part = &part[kind.as_str()];
         // Tokens are written last, over whatever has their path.
@@ -247,7 +247,7 @@ pub(in crate::kinds) fn relative(faults: &mut Faults, path: &(impl Display + ?Si
     no_parents(faults, path, value);
 }
 
-fn no_parents(faults: &mut Faults, path: &(impl Display + ?Sized), value: &str) {
+pub(super) fn no_parents(faults: &mut Faults, path: &(impl Display + ?Sized), value: &str) {
     if value.split('/').any(|part| part == "..") {
         faults.invalid(path, &json!(value), "must not contain '..'");
     }

@@ -315,11 +315,9 @@ fn unsupported_fields_get_a_warning_at_every_path_in_every_kind() {
     }
     for (name, unsupported, implemented) in partial() {
         for path in &all[name] {
-            // Init containers may be sidecars; validation refuses their other policies.
-            let warns = name != "Container.restartPolicy" || path[0].json != "initContainers";
             // The limits of a pod with several containers have a warning of their own.
             if path.len() == 1 || path[0].json != "resources" {
-                assert!(!is_warned(path, &unsupported).contains(&!warns), "{name} below {}", path[0].json);
+                assert!(!is_warned(path, &unsupported).contains(&false), "{name} below {}", path[0].json);
             }
             assert!(!is_warned(path, &implemented).contains(&true), "{name} below {}", path[0].json);
         }

@@ -27,6 +27,8 @@ pub(in crate::kinds) static CONTROLLER_REVISION: Declaration = Declaration {
 fn validate(faults: &mut Faults, value: &Value) {
     if value["data"].is_null() {
         faults.required("data", "data is mandatory");
+    } else if !value["data"].is_object() {
+        faults.tolerate(|faults| faults.required("data", "data must be a valid JSON object"));
     }
     faults.not_negative("revision", &value["revision"]);
 }

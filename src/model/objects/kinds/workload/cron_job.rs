@@ -5,8 +5,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::job::spec_rules;
-use super::{TEMPLATE_COLUMNS, containers, fill_template};
+use super::job::{set_nested_defaults, spec_rules};
+use super::{TEMPLATE_COLUMNS, containers};
 use crate::columns::{AGE, Column, NAME, since};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::{Flag, Number, Text};
@@ -61,11 +61,11 @@ pub(in crate::kinds) static CRON_JOB: Declaration = Declaration {
     ..Declaration::plain("batch", "v1", "CronJob", "cronjobs")
 };
 
-/// Sets the defaults of the pods in the job template. Those of the job are set when it is created.
+/// Sets the defaults within the job template. The fields of the job itself get theirs when it is created.
 fn set_defaults(map: &mut Map<String, Value>) {
     let job = object(map.get_mut("spec")).and_then(|spec| object(spec.get_mut("jobTemplate")));
     if let Some(spec) = job.and_then(|job| object(job.get_mut("spec"))) {
-        fill_template(spec, "template");
+        set_nested_defaults(spec);
     }
 }
 
@@ -89,6 +89,11 @@ fn validate(faults: &mut Faults, value: &Value) {
     }
     let job = &spec["jobTemplate"]["spec"];
     spec_rules(faults, "spec.jobTemplate.spec", job);
+    if let Some(selector) = job.get("selector") {
+        faults.tolerate(|faults| {
+            faults.invalid("spec.jobTemplate.spec.selector", selector, "`selector` will be auto-generated")
+        });
+    }
     if job["manualSelector"] == true {
         let supported = "`manualSelector` is not supported for the jobs of a cron job";
         faults.invalid("spec.jobTemplate.spec.manualSelector", &json!(true), supported);

@@ -5,7 +5,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{TEMPLATE_COLUMNS, counters, fill_template, is_zero, number_or_percent, replicas_and_template, warn};
+use super::{
+    TEMPLATE_COLUMNS, counters, fill_template, is_zero, number_or_percent, replicas_and_template, tolerated_status,
+    warn,
+};
 use crate::columns::{self, AGE, Column, NAME};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::{Number, Struct, Text};
@@ -22,9 +25,14 @@ pub(in crate::kinds) static DAEMON_SET: Declaration = Declaration {
         ("spec.revisionHistoryLimit", Number(10)),
         ("spec.updateStrategy", Struct),
         ("spec.updateStrategy.type", Text("RollingUpdate")),
+        ("spec.updateStrategy.rollingUpdate.maxSurge", Number(0)),
     ],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
+    validate_update: Some(|faults, old, new| {
+        validate(faults, new);
+        tolerated_status(faults, old, new);
+    }),
     warn: Some(warn),
     immutable: &["spec.selector"],
     columns: &[

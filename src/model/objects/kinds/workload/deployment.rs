@@ -5,7 +5,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{TEMPLATE_COLUMNS, counters, fill_template, is_zero, number_or_percent, replicas_and_template, warn};
+use super::{
+    TEMPLATE_COLUMNS, counters, fill_template, is_zero, number_or_percent, replicas_and_template, tolerated_status,
+    warn,
+};
 use crate::columns::{AGE, Column, NAME};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::{Number, Struct, Text};
@@ -27,7 +30,10 @@ pub(in crate::kinds) static DEPLOYMENT: Declaration = Declaration {
     ],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
-    validate_without_spec: Some(|faults, _, new| validate_status(faults, new)),
+    validate_without_spec: Some(|faults, old, new| {
+        validate_status(faults, new);
+        tolerated_status(faults, old, new);
+    }),
     warn: Some(warn),
     immutable: &["spec.selector"],
     reset_on_status_update: &["labels"],

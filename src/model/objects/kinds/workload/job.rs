@@ -6,10 +6,11 @@
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{TEMPLATE_COLUMNS, counters, fill_template, mismatch, no_ephemeral, pod_template, warn};
+use super::{TEMPLATE_COLUMNS, counters, fill_template, job_tolerated, mismatch, no_ephemeral, pod_template, warn};
 use crate::columns::{AGE, Column, NAME, human_duration};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::{Flag, Text};
+use crate::kinds::equality::is_equal;
 use crate::kinds::label_selector;
 use crate::selector::Labels;
 use crate::time;
@@ -87,6 +88,11 @@ fn fill_spec(spec: &mut Map<String, Value>) {
     set_default(spec, "backoffLimit", limit);
     let policy = if absent(spec, "podFailurePolicy") { "TerminatingOrFailed" } else { "Failed" };
     set_default(spec, "podReplacementPolicy", policy);
+    set_nested_defaults(spec);
+}
+
+/// Sets the defaults of the failure policy and of the pod template, also within a CronJob.
+pub(super) fn set_nested_defaults(spec: &mut Map<String, Value>) {
     if let Some(policy) = object(spec.get_mut("podFailurePolicy")) {
         for rule in objects(policy.get_mut("rules")) {
             objects(rule.get_mut("onPodConditions")).for_each(|pattern| set_default(pattern, "status", "True"));
@@ -136,6 +142,7 @@ fn validate(faults: &mut Faults, job: &Value) {
         if Labels::from_value(selector).is_ok_and(|selector| !selector.matches_value(labels)) {
             mismatch(faults, &spec["template"]);
         }
+        faults.tolerate(|faults| generated_selector(faults, spec));
     }
     if spec["completionMode"] == "Indexed"
         && let Some(last) = spec["completions"].as_i64().filter(|completions| *completions > 0)
@@ -148,6 +155,18 @@ fn validate(faults: &mut Faults, job: &Value) {
         }
     }
     counters(faults, &job["status"], &["active", "succeeded", "failed", "ready", "terminating"]);
+}
+
+/// Validates that a job without `manualSelector` selects only by the labels that it generates.
+fn generated_selector(faults: &mut Faults, spec: &Value) {
+    if spec["manualSelector"] == true {
+        return;
+    }
+    let labels = &spec["template"]["metadata"]["labels"];
+    let generated: Value = UID_LABELS.into_iter().chain(NAME_LABELS).map(|key| (key, labels[key].clone())).collect();
+    if Labels::from_value(&spec["selector"]).is_ok_and(|selector| !selector.matches_value(&generated)) {
+        faults.invalid("spec.selector", &spec["selector"], "`selector` not auto-generated");
+    }
 }
 
 /// Validates the spec of a job, also within a CronJob.
@@ -184,7 +203,8 @@ pub(super) fn spec_rules(faults: &mut Faults, path: &str, spec: &Value) {
     if !spec["podFailurePolicy"].is_null() && spec["podReplacementPolicy"] == "TerminatingOrFailed" {
         faults.one_of(&at("podReplacementPolicy"), &spec["podReplacementPolicy"], &["Failed"]);
     }
-    faults.may_be_named(&at("managedBy"), &spec["managedBy"], names::domain_prefixed_path);
+    faults.may_be_named(&at("managedBy"), &spec["managedBy"], names::domain_and_http_path);
+    faults.tolerate(|faults| job_tolerated::validate_spec(faults, path, spec));
     let template = &spec["template"];
     pod_template(faults, &at("template"), template);
     no_ephemeral(faults, &at("template"), template);
@@ -326,10 +346,27 @@ fn validate_update(faults: &mut Faults, old: &Value, new: &Value) {
     {
         faults.immutable(&format!("spec.{key}"), &before[key], &after[key]);
     }
-    let idle = before["suspend"] == true && old["status"]["startTime"].is_null();
+    faults.tolerate(|faults| {
+        job_tolerated::validate_status(faults, old, new);
+        for key in ["completedIndexes", "failedIndexes"] {
+            if let Some(completions) = after["completions"].as_i64()
+                && old["status"][key] != new["status"][key]
+                && let Err(why) = number_of_indexes(text(&new["status"], key), completions)
+            {
+                faults.invalid(&format_args!("status.{key}"), &new["status"][key], why);
+            }
+        }
+    });
+    let has_stopped = has_condition(old, "Suspended") && values::number(&old["status"]["active"]) == 0;
+    let idle = before["suspend"] == true && (old["status"]["startTime"].is_null() || has_stopped);
     let mut template = after["template"].clone();
     if idle {
-        // Scheduling directives can be changed before the first pod is created.
+        // Resources and scheduling directives can be changed while the job has no pods.
+        carry_resources(&mut template, &before["template"]);
+        for key in ["podAffinity", "podAntiAffinity"] {
+            let path = format!("spec.template.spec.affinity.{key}");
+            faults.tolerate(|faults| faults.immutable(&path, values::at(old, &path), values::at(new, &path)));
+        }
         for key in ["nodeSelector", "affinity", "tolerations", "schedulingGates"] {
             carry(&mut template, &before["template"], &["spec", key]);
         }
@@ -337,8 +374,18 @@ fn validate_update(faults: &mut Faults, old: &Value, new: &Value) {
             carry(&mut template, &before["template"], &["metadata", key]);
         }
     }
-    if before["template"] != template {
+    if !is_equal("k8s.io.api.core.v1.PodTemplateSpec", &before["template"], &template) {
         faults.invalid("spec.template", &after["template"], "field is immutable");
+    }
+}
+
+/// Copies the resources of the containers from one pod template to another.
+fn carry_resources(into: &mut Value, from: &Value) {
+    let Some(spec) = into.get_mut("spec") else { return };
+    for key in ["containers", "initContainers"] {
+        for (container, source) in objects(spec.get_mut(key)).zip(values::list(&from["spec"][key])) {
+            values::copy_or_remove(container, "resources", &source["resources"]);
+        }
     }
 }
 

@@ -7,6 +7,7 @@ pub(super) mod cron_job;
 pub(super) mod daemon_set;
 pub(super) mod deployment;
 pub(super) mod job;
+mod job_tolerated;
 pub(super) mod pod_template;
 pub(super) mod replica_set;
 pub(super) mod replication_controller;
@@ -40,6 +41,35 @@ pub(super) fn counters(faults: &mut Faults, status: &Value, fields: &[&str]) {
     for field in fields {
         faults.not_negative(&format!("status.{field}"), &status[*field]);
     }
+}
+
+/// Validates that a status counts no more pods in any state than there are.
+fn replica_counts(faults: &mut Faults, status: &Value) {
+    let count = |field: &str| values::number(&status[field]);
+    for field in ["fullyLabeledReplicas", "currentReplicas", "updatedReplicas", "readyReplicas", "availableReplicas"] {
+        if !status[field].is_null() && count(field) > count("replicas") {
+            faults.invalid(&format_args!("status.{field}"), &status[field], "cannot be greater than status.replicas");
+        }
+    }
+    if count("availableReplicas") > count("readyReplicas") {
+        faults.invalid(
+            "status.availableReplicas",
+            &status["availableReplicas"],
+            "cannot be greater than readyReplicas",
+        );
+    }
+}
+
+/// Warns about a new status of a workload that only upstream refuses.
+fn tolerated_status(faults: &mut Faults, old: &Value, new: &Value) {
+    let status = &new["status"];
+    faults.tolerate(|faults| {
+        replica_counts(faults, status);
+        counters(faults, status, &["observedGeneration", "terminatingReplicas", "collisionCount"]);
+        if status["collisionCount"].as_i64() < old["status"]["collisionCount"].as_i64() {
+            faults.invalid("status.collisionCount", &status["collisionCount"], "cannot be decremented");
+        }
+    });
 }
 
 /// Validates replicas, selector and template of workloads whose pods never complete.
@@ -99,7 +129,9 @@ pub(super) fn pod_template(faults: &mut Faults, path: &str, template: &Value) {
     faults.annotations(&format!("{path}.metadata.annotations"), &template["metadata"]["annotations"]);
     let annotations = &template["metadata"]["annotations"];
     pod::validation::annotations(faults, &format!("{path}.metadata.annotations"), annotations);
-    pod::app_armor::validate(faults, &format!("{path}."), template);
+    let prefix = format!("{path}.");
+    pod::app_armor::validate(faults, &prefix, template);
+    faults.tolerate(|faults| pod::tolerated::validate(faults, &prefix, template));
     pod::validation::spec(faults, &format!("{path}.spec"), &template["spec"], false);
 }
 

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{TEMPLATE_COLUMNS, counters, fill_template, replicas_and_template, warn};
+use super::{TEMPLATE_COLUMNS, counters, fill_template, replica_counts, replicas_and_template, tolerated_status, warn};
 use crate::columns::{AGE, Column, NAME};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::Number;
@@ -23,7 +23,10 @@ pub(in crate::kinds) static REPLICA_SET: Declaration = Declaration {
     defaults: &[("spec.replicas", Number(1))],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
-    validate_without_spec: Some(|faults, _, new| validate_status(faults, new)),
+    validate_without_spec: Some(|faults, old, new| {
+        validate_status(faults, new);
+        tolerated_status(faults, old, new);
+    }),
     warn: Some(warn),
     immutable: &["spec.selector"],
     prepare_create: Some(|value| value["status"] = json!({"replicas": 0})),
@@ -60,17 +63,5 @@ fn validate_status(faults: &mut Faults, value: &Value) {
         status,
         &["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration"],
     );
-    let count = |field: &str| status[field].as_i64().unwrap_or(0);
-    for field in ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"] {
-        if count(field) > count("replicas") {
-            faults.invalid(&format!("status.{field}"), &status[field], "cannot be greater than status.replicas");
-        }
-    }
-    if count("availableReplicas") > count("readyReplicas") {
-        faults.invalid(
-            "status.availableReplicas",
-            &status["availableReplicas"],
-            "cannot be greater than readyReplicas",
-        );
-    }
+    replica_counts(faults, status);
 }

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{TEMPLATE_COLUMNS, counters, fill_template, lasting_template, mismatch, warn};
+use super::{TEMPLATE_COLUMNS, counters, fill_template, lasting_template, mismatch, tolerated_status, warn};
 use crate::columns::{self, AGE, Column, NAME};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::Number;
@@ -22,6 +22,10 @@ pub(in crate::kinds) static REPLICATION_CONTROLLER: Declaration = Declaration {
     defaults: &[("spec.replicas", Number(1))],
     set_defaults: Some(set_defaults),
     validate: Some(validate),
+    validate_update: Some(|faults, old, new| {
+        validate(faults, new);
+        tolerated_status(faults, old, new);
+    }),
     warn: Some(warn),
     prepare_create: Some(|value| value["status"] = json!({"replicas": 0})),
     orphans_dependents: true,

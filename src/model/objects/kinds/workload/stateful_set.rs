@@ -8,10 +8,13 @@ use std::collections::HashMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{TEMPLATE_COLUMNS, counters, fill_template, is_zero, number_or_percent, replicas_and_template};
+use super::{
+    TEMPLATE_COLUMNS, counters, fill_template, is_zero, number_or_percent, replicas_and_template, tolerated_status,
+};
 use crate::columns::{AGE, Column, NAME};
 use crate::kinds::declaration::Declaration;
 use crate::kinds::declaration::DefaultValue::{Number, Struct, Text};
+use crate::kinds::equality::is_equal_field;
 use crate::kinds::persistent_volume::{claim_spec, fill_claim};
 use crate::kinds::pod;
 use crate::validation::{Faults, is_empty, list, names, text};
@@ -46,10 +49,7 @@ pub(in crate::kinds) static STATEFUL_SET: Declaration = Declaration {
             warnings.push(format!("spec.revisionHistoryLimit: {words}"));
         }
     }),
-    validate_update: Some(|faults, old, new| {
-        validate(faults, new);
-        faults.settled("spec", &old["spec"], &new["spec"], MUTABLE, SETTLED);
-    }),
+    validate_update: Some(validate_update),
     prepare_create: Some(|value| value["status"] = json!({"replicas": 0, "availableReplicas": 0})),
     columns: &[
         NAME,
@@ -63,15 +63,7 @@ pub(in crate::kinds) static STATEFUL_SET: Declaration = Declaration {
     ..Declaration::plain("apps", "v1", "StatefulSet", "statefulsets")
 };
 
-const MUTABLE: &[&str] = &[
-    "replicas",
-    "ordinals",
-    "template",
-    "updateStrategy",
-    "revisionHistoryLimit",
-    "persistentVolumeClaimRetentionPolicy",
-    "minReadySeconds",
-];
+const IMMUTABLE: [&str; 4] = ["selector", "volumeClaimTemplates", "serviceName", "podManagementPolicy"];
 
 const SETTLED: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
                        'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
@@ -117,6 +109,16 @@ fn validate(faults: &mut Faults, value: &Value) {
     replicas_and_template(faults, &with_claims(spec), "StatefulSet");
     let fields = ["replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
     counters(faults, &value["status"], &fields);
+}
+
+fn validate_update(faults: &mut Faults, old: &Value, new: &Value) {
+    validate(faults, new);
+    tolerated_status(faults, old, new);
+    let is_unchanged =
+        |key: &str| is_equal_field("k8s.io.api.apps.v1.StatefulSetSpec", key, &old["spec"][key], &new["spec"][key]);
+    if !IMMUTABLE.into_iter().all(is_unchanged) {
+        faults.forbidden("spec", SETTLED);
+    }
 }
 
 /// The spec with the template as it will be in pods: each claim is a volume, in place of one with its name, and the
