@@ -26,6 +26,11 @@ fn writes_match_the_recorded_answers_of_kubernetes() {
 }
 
 #[test]
+fn fields_are_validated_and_stored_as_in_kubernetes() {
+    assert_agreement("fields");
+}
+
+#[test]
 fn controllers_settle_in_the_recorded_states_of_kubernetes() {
     require!(is_root(), "root");
     // The suite serves metrics at this address, because masters refuse endpoints in the loopback range.

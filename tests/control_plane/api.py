@@ -34,6 +34,7 @@ class ApiError(Exception):
 class Response:
     code: int
     body: Json
+    warnings: str = ""
 
 
 class Api:
@@ -52,7 +53,7 @@ class Api:
         self._thread = threading.local()
 
     def send(self, method: str, path: str, body: object = None, content_type: str | None = None) -> Response:
-        """The response, whatever its status. A PATCH is a merge patch by default."""
+        """The response, whatever its status. A PATCH is a merge patch by default. Bytes are sent as they are."""
         if not hasattr(self._thread, "connection"):
             self._thread.connection = http.client.HTTPSConnection(
                 self._address, timeout=TIMEOUT_SECONDS, context=self._tls
@@ -62,10 +63,12 @@ class Api:
         self._thread.used = time.monotonic()
         content_type = content_type or (MERGE_PATCH if method == "PATCH" else JSON)
         headers = {"Content-Type": content_type, "Accept": JSON, "User-Agent": "differential"}
-        self._thread.connection.request(method, path, None if body is None else json.dumps(body).encode(), headers)
+        encoded = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        self._thread.connection.request(method, path, encoded, headers)
         response = self._thread.connection.getresponse()
         data = response.read()
-        return Response(response.status, json.loads(data) if data.startswith(b"{") else {"message": data.decode()})
+        decoded = json.loads(data) if data.startswith(b"{") else {"message": data.decode()}
+        return Response(response.status, decoded, response.getheader("Warning", ""))
 
     def call(self, method: str, path: str, body: object = None, content_type: str | None = None) -> Json:
         """The body of a successful response."""

@@ -11,6 +11,14 @@ ADDRESS=10.244.0.1
 UNTHROTTLED=(--kube-api-qps 5000 --kube-api-burst 5000)
 # Enabled by default in the API level that Barque serves.
 NEWER_DEFAULTS=(--feature-gates DeploymentReplicaSetTerminatingReplicas=true)
+# The other kinds, fields and rules of validation of that level.
+NEWER_FIELDS=(
+  ClusterTrustBundle ClusterTrustBundleProjection ContainerRestartRules DRAConsumableCapacity DRADeviceBindingConditions DRADeviceTaints
+  DRAExtendedResource DRAPartitionableDevices EnvFiles HostnameOverride HPAConfigurableTolerance HPAScaleToZero ImageVolume
+  MaxUnavailableStatefulSet MutableCSINodeAllocatableCount MutatingAdmissionPolicy PodCertificateRequest RelaxedServiceNameValidation
+  ResourceHealthStatus StrictIPCIDRValidation
+)
+NEWER_KINDS=admissionregistration.k8s.io/v1beta1,certificates.k8s.io/v1beta1,certificates.k8s.io/v1alpha1,resource.k8s.io/v1alpha3
 
 serve() { # PROGRAMS SUITE
   ip link set lo up
@@ -23,6 +31,11 @@ serve() { # PROGRAMS SUITE
   elif [ "$2" = tokens ]; then
     # The suite starts the API server itself, after its OIDC provider.
     start_etcd
+  elif [ "$2" = fields ]; then
+    start_api_server "$1" $ADDRESS "${NEWER_DEFAULTS[@]}" --feature-gates "$(printf '%s=true,' "${NEWER_FIELDS[@]}")" \
+      --runtime-config $NEWER_KINDS --disable-admission-plugins TaintNodesByCondition \
+      --default-not-ready-toleration-seconds 2 --default-unreachable-toleration-seconds 2
+    await kubectl get --raw /readyz
   elif [ "$2" = controllers ]; then
     # The address of the suite's metrics server.
     ip address add 192.0.2.10/32 dev lo
