@@ -25,7 +25,7 @@ pub fn status(error: Error, key: &Key) -> Status {
             format!("Request entity too large: the write has {size} bytes, limit is {max}"),
         ),
         // Upstream's code where etcd has reached its quota.
-        full @ (Error::Full { .. } | Error::DisksFull) => Status::new(500, "", full.to_string()),
+        full @ (Error::Full { .. } | Error::ShareUsed(_) | Error::DisksFull) => Status::new(500, "", full.to_string()),
     }
 }
 

@@ -5,6 +5,7 @@
 //! One plan is written before the next is made, so a failed write is simply taken out of the snapshot. Planning runs on
 //! a blocking thread. Pods without claims are bound in batches, and one by one if a batch is refused.
 
+mod backlogs;
 mod engine;
 mod mirror;
 pub(crate) mod new_volumes;
@@ -71,6 +72,7 @@ async fn schedule(writer: Writer, standby: &Standby) {
             retry_all_at = now + RETRY_ANYWAY_AFTER;
             engine.mirror.changes.cluster = true;
         }
+        engine.mirror.queue.backlogs.advance(now);
         let is_paused = now < paused_until;
         let behind = engine.mirror.revision.map(|known| state.revision().0.saturating_sub(known.0));
         let is_near = has_planned && behind.is_some_and(|behind| behind <= INLINE_REVISIONS_MAX);
@@ -80,7 +82,9 @@ async fn schedule(writer: Writer, standby: &Standby) {
         if is_near && !engine.has_work() {
             drop(state);
             let resume_at = engine.mirror.queue.has_due().then_some(paused_until);
-            let wake_at = [retry_failed_at, resume_at].into_iter().flatten().fold(retry_all_at, Instant::min);
+            let vacancy_ends_at = engine.mirror.queue.backlogs.next_expiry();
+            let wake_at =
+                [retry_failed_at, resume_at, vacancy_ends_at].into_iter().flatten().fold(retry_all_at, Instant::min);
             if let Ok(Err(_)) = timeout_at(wake_at, changes.changed()).await {
                 return;
             }
@@ -122,6 +126,8 @@ async fn decide(mut engine: Box<Engine>, state: State, is_paused: bool) -> Optio
     }
 }
 
+#[cfg(test)]
+mod backlog_tests;
 #[cfg(test)]
 mod differential_tests;
 #[cfg(test)]

@@ -24,6 +24,7 @@ pub enum Cause {
     WebhookUnavailable,
     WebhookDenied,
     PolicyDenied,
+    ClusterFull,
     Quota,
     LimitRange,
     PodSecurity,

@@ -28,6 +28,7 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
+pub use causes::full_state::stop_command;
 pub use causes::{Need, can_start, needs};
 pub use checks::{Check, Outcome};
 pub use finding::{Cause, Finding, ObjectRef, Severity};

@@ -45,8 +45,8 @@ pub enum Error {
     /// The state has reached its size limit, and the write would make it grow: nothing was written. Retryable once
     /// there is room.
     #[error(
-        "the cluster is full: its objects use {} MiB, and the limit is {} MiB. Delete unused objects, or raise \
-         stateMibMax on every master; until then objects can only be read, deleted or made smaller",
+        "the cluster is full: its objects use {} MiB, and the limit is {} MiB. Delete unused objects, or give \
+         every master more memory (raise stateMibMax if it is set). `barque status` names what takes most",
         .bytes >> 20,
         .max >> 20
     )]
@@ -56,6 +56,13 @@ pub enum Error {
         /// Its limit, in bytes.
         max: u64,
     },
+    /// The named objects have used up their share of the state, and the write would add to them: nothing was written.
+    /// The message has no sizes, so that repeated refusals are counted in one Event.
+    #[error(
+        "the cluster is full for {0}: they have used up their share of its state. Scale down or delete what is not \
+         needed, or give every master more memory (raise stateMibMax if it is set)"
+    )]
+    ShareUsed(String),
     /// The disks of so many masters are nearly full that one more write could stop the cluster, and this one would make
     /// the state grow: nothing was written. Retryable once there is room.
     #[error(
@@ -63,4 +70,11 @@ pub enum Error {
          then objects can only be read, deleted or made smaller"
     )]
     DisksFull,
+}
+
+impl Error {
+    /// Whether a write was refused for lack of room: in the state, in a share of it, or on the disks.
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Full { .. } | Self::ShareUsed(_) | Self::DisksFull)
+    }
 }

@@ -25,6 +25,11 @@ impl FencedStore {
         self.store.current()
     }
 
+    /// The size limit of the state.
+    pub fn bytes_max(&self) -> u64 {
+        self.store.bytes_max()
+    }
+
     /// Wakes at every change.
     pub fn changes(&self) -> tokio::sync::watch::Receiver<state::Revision> {
         self.store.changes()

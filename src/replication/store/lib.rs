@@ -36,7 +36,7 @@ pub use error::Error;
 pub use fenced::FencedStore;
 pub use filter::{Filter, Property};
 pub use heartbeat_interval::HeartbeatInterval;
-pub use limit::STATE_BYTES_MAX;
+pub use limit::{STATE_BYTES_MAX, Shares};
 pub use liveness::{Liveness, NodeHeartbeat, RouterHistory, RouterProbes};
 pub use proposer::Proposer;
 pub use replica::Replica;
@@ -56,6 +56,7 @@ pub struct Store {
     bytes_max: Arc<AtomicU64>,
     /// Size limit of the state while disks are nearly full, in bytes; [`u64::MAX`] while they are not.
     disk_pressure_max: Arc<AtomicU64>,
+    allowance: Arc<limit::Allowance>,
 }
 
 impl Store {
@@ -66,13 +67,14 @@ impl Store {
             proposer,
             bytes_max: Arc::new(AtomicU64::new(STATE_BYTES_MAX)),
             disk_pressure_max: Arc::new(AtomicU64::new(u64::MAX)),
+            allowance: Arc::default(),
         }
     }
 
     /// The same store with a size limit of its own, in bytes as [`State::bytes`] counts them.
     #[must_use]
     pub fn limited_to(self, bytes_max: u64) -> Self {
-        Self { bytes_max: Arc::new(AtomicU64::new(bytes_max)), ..self }
+        Self { bytes_max: Arc::new(AtomicU64::new(bytes_max)), allowance: Arc::default(), ..self }
     }
 
     /// Changes the size limit of this store and all its clones.
@@ -97,12 +99,17 @@ impl Store {
     }
 
     /// Checks the size limits of the state and of the disks.
-    fn check_room(&self, state: &State, transaction: &Transaction) -> Result<(), Error> {
-        limit::check(state, transaction, self.bytes_max())?;
+    fn check_room(&self, state: &State, transaction: &Transaction) -> Result<Option<limit::Charge>, Error> {
+        let bytes_max = self.bytes_max();
         let disk_pressure_max = self.disk_pressure_max.load(Ordering::Relaxed);
-        let fits =
-            disk_pressure_max == u64::MAX || limit::check_under_disk_pressure(state, transaction, disk_pressure_max);
-        if fits { Ok(()) } else { Err(Error::DisksFull) }
+        if state.bytes() <= bytes_max.min(disk_pressure_max) {
+            self.allowance.renew();
+        }
+        let charge = limit::check(state, transaction, bytes_max, &self.allowance)?;
+        if disk_pressure_max == u64::MAX {
+            return Ok(charge);
+        }
+        Ok(limit::check_under_disk_pressure(state, transaction, disk_pressure_max, &self.allowance)?.or(charge))
     }
 
     /// This master's copy of the state, which may be behind the leader's. For loops that are woken by changes anyway.
@@ -183,8 +190,7 @@ impl Store {
     /// # Errors
     /// [`Error::Refused`] when a precondition does not hold; [`Error::Unavailable`] when certainly nothing was written;
     /// [`Error::Unknown`] when the deadline passed after the transaction was sent: it may still be applied;
-    /// [`Error::TooLarge`]; [`Error::Full`] and [`Error::DisksFull`] when the state has reached its limit and would
-    /// grow.
+    /// [`Error::TooLarge`]; one for which [`Error::is_full`] holds when there is no room for the growth.
     pub async fn transact(
         &self,
         origin: Origin,
@@ -207,12 +213,18 @@ impl Store {
     ) -> Result<Committed, Error> {
         let transaction = Self::prepare(origin, preconditions, changes);
         self.check_sizes(&transaction)?;
-        if self.check_room(&self.shared(), &transaction).is_err() {
+        let room = self.check_room(&self.shared(), &transaction);
+        let charge = match room {
+            Ok(charge) => charge,
             // Room may have been made through another master; and a create of what exists must fail for that reason,
             // not for the limit.
-            self.check(&transaction, deadline).await?;
+            Err(_) => self.check(&transaction, deadline).await?,
+        };
+        let committed = self.proposer.propose(transaction, deadline).await?;
+        if let Some(charge) = charge {
+            self.allowance.spend(&charge);
         }
-        self.proposer.propose(transaction, deadline).await
+        Ok(committed)
     }
 
     /// A dry run: whether [`Self::transact`] would succeed now. Changes nothing.
@@ -228,11 +240,11 @@ impl Store {
     ) -> Result<(), Error> {
         let transaction = Self::prepare(origin, preconditions, changes);
         self.check_sizes(&transaction)?;
-        self.check(&transaction, deadline).await
+        self.check(&transaction, deadline).await.map(drop)
     }
 
     /// Checks a transaction against the newest state.
-    async fn check(&self, transaction: &Transaction, deadline: Instant) -> Result<(), Error> {
+    async fn check(&self, transaction: &Transaction, deadline: Instant) -> Result<Option<limit::Charge>, Error> {
         let state = self.fresh(deadline).await?;
         transaction.preconditions.iter().try_for_each(|precondition| state.check(precondition))?;
         self.check_room(&state, transaction)

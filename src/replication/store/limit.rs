@@ -2,102 +2,168 @@
 //! anyone who may create objects could end all masters at once, and nothing can be deleted through an API that does not
 //! run.
 //!
+//! Three rules keep a cluster usable:
+//!
+//! 1. A consumer stops growing at its [share](shares), so a runaway leaves room for the others.
+//! 2. If the state fills all the same, a write may use as much of a reserve above the limit as its [`Purpose`] deserves.
+//! 3. If the reserve is used up too, or the limit was lowered, each master has an [`Allowance`] for the way out.
+//!
+//! The reserve and the allowances of five masters add up to less than a quarter of the limit. Only
+//! [`Purpose::Unlimited`] has no bound here.
+//!
 //! Checked where a write is proposed, never where it is applied, so that masters with different limits still hold the
 //! same state. Writes that are proposed at the same time do not see each other: together they may exceed the limit by
 //! their own size.
-//!
-//! Agents, the scheduler, controllers and small updates have a reserve above the limit.
 
-use access_model::{Record, Revocation};
-use objects::sealing::DATA_KEYS;
-use state::{Change, Origin, State, Transaction};
+mod purpose;
+mod shares;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use state::{State, Transaction};
 
 use crate::Error;
+use purpose::{Need, Purpose, marks_deletion};
+pub use shares::Shares;
 
 /// Default limit, in bytes as [`State::bytes`] counts; the same as the quota of etcd.
 pub const STATE_BYTES_MAX: u64 = 2 << 30;
 
-/// Growth up to which an update counts as a small one, in bytes: another number of replicas with its entry in
-/// `managedFields`, a taint, the holder of a lease.
-const SMALL_BYTES_MAX: u64 = 1024;
-
 /// Size from which a write counts as a large one for the log: far above what agents and controllers write.
 const LARGE_BYTES_MIN: usize = 64 << 10;
 
-/// Events: nothing depends on them.
-const EVENTS: &str = "events";
+/// The limit divided by this is one step of the reserve.
+const STEP_DIVISOR: u64 = 32;
+/// The limit divided by this is a master's allowance for one [`Need`].
+const ALLOWANCE_DIVISOR: u64 = 200;
 
-/// What controllers create even when they may create nothing else: without a data key no Secret can be written, and
-/// without a ControllerRevision no StatefulSet or DaemonSet is reconciled, not even to be scaled down.
-const RESERVED_RESOURCES: [&str; 2] = [DATA_KEYS, "controllerrevisions.apps"];
+/// How many steps beyond the limit a write may take the state. A flood of writes cannot reach the steps above its own.
+#[derive(Clone, Copy)]
+enum Reserve {
+    None = 0,
+    SmallUpdateOfRunaway = 1,
+    HealingInLargeNamespace = 2,
+    SmallNamespace = 3,
+    Healing = 4,
+    Needed = 5,
+}
 
-/// Checks a transaction against a limit of `max` bytes.
-///
-/// A transaction that does not make the state grow is always accepted, and so is one that sets a deletion timestamp,
-/// with all that an eviction writes beside it. Beyond the limit there is a reserve for what brings a cluster back below
-/// it and keeps it running meanwhile:
-///
-/// - Agents, scheduler and controllers may create objects up to an eighth beyond the limit: pods are replaced, and
-///   nodes join that have a token already (a new token is a Secret, which a client creates). It is bounded because a
-///   small object of a client can ask for any number of pods. Data keys and ControllerRevisions, which reconciling
-///   needs first, have as much again for themselves, because a client can also ask for any number of revisions.
-/// - Clients may make small updates up to a sixteenth beyond the limit; the rest is for pods and nodes. So a workload
-///   with too many pods can still be scaled down, and a node drained. An object that is being deleted may grow by more:
-///   it is removed once its finalizers have written down their progress.
-/// - Updates by agents and controllers have no bound here. Statuses are removed with their objects, and some objects
-///   are only deleted after a controller has written down its progress.
-///
-/// Events have no part in the reserve, whatever their origin. Revocations are always accepted, because they stop whoever
-/// fills the state.
+/// Growth beyond the reserve, to be counted once it is written.
+pub(crate) struct Charge {
+    need: Need,
+    bytes: u64,
+}
+
+/// The bytes that this master has accepted beyond the reserve since the state was last within its limit. Each [`Need`]
+/// is counted by itself, so that a flood of logins, for example, does not keep anybody from scaling down.
+#[derive(Default)]
+pub(crate) struct Allowance {
+    spent: [AtomicU64; Need::COUNT],
+}
+
+impl Allowance {
+    pub fn spend(&self, charge: &Charge) {
+        self.spent[charge.need as usize].fetch_add(charge.bytes, Ordering::Relaxed);
+    }
+
+    pub fn renew(&self) {
+        for spent in &self.spent {
+            // Reading first keeps ordinary writes from contending for the counters.
+            if spent.load(Ordering::Relaxed) != 0 {
+                spent.store(0, Ordering::Relaxed);
+            }
+        }
+    }
+
+    fn covers(&self, charge: &Charge, max: u64) -> bool {
+        self.spent[charge.need as usize].load(Ordering::Relaxed) + charge.bytes <= max / ALLOWANCE_DIVISOR
+    }
+}
+
+/// Checks a transaction against a limit of `max` bytes. One that does not make the state grow is always accepted.
 ///
 /// # Errors
-/// [`Error::Full`].
-pub(crate) fn check(state: &State, transaction: &Transaction, max: u64) -> Result<(), Error> {
-    let (bytes, after) = (state.bytes(), state.bytes_after(&transaction.changes));
-    if after <= bytes.max(max) || transaction.changes.iter().any(|change| marks_deletion(state, change)) {
-        return Ok(());
+/// [`Error::Full`] or [`Error::ShareUsed`].
+pub(crate) fn check(
+    state: &State,
+    transaction: &Transaction,
+    max: u64,
+    allowance: &Allowance,
+) -> Result<Option<Charge>, Error> {
+    let after = state.bytes_after(&transaction.changes);
+    let shares = Shares::new(state, max);
+    if after <= state.bytes() || (after <= max && !shares.may_be_used()) {
+        return Ok(None);
     }
+    let purpose = Purpose::of(state, transaction, after - state.bytes());
     let changes = &transaction.changes;
-    let created: Vec<&str> = changes.iter().filter(|change| is_creation(state, change)).map(resource).collect();
-    let is_small = after - bytes <= SMALL_BYTES_MAX || changes.iter().all(|change| is_being_deleted(state, change));
-    let bound = match transaction.origin {
-        _ if changes.iter().any(|change| resource(change) == EVENTS) => max,
-        _ if changes.iter().all(|change| resource(change) == Revocation::RESOURCE) => return Ok(()),
-        Origin::Client(_) | Origin::Editor { .. } if !created.is_empty() || !is_small => max,
-        Origin::Client(_) | Origin::Editor { .. } => max.saturating_add(max / 16),
-        Origin::Node(_) | Origin::Leader(_) if created.is_empty() => return Ok(()),
-        Origin::Leader(_) if created.iter().all(|resource| RESERVED_RESOURCES.contains(resource)) => {
-            max.saturating_add(max / 4)
-        }
-        Origin::Node(_) | Origin::Leader(_) => max.saturating_add(max / 8),
+    let reserve = match purpose {
+        Purpose::Unlimited => return Ok(None),
+        Purpose::Needed(Need::SmallUpdate) if shares.check_consumers(changes).is_err() => Reserve::SmallUpdateOfRunaway,
+        Purpose::Needed(need) => return check_needed(state, after, max, need, allowance),
+        Purpose::Healing if shares.check_namespaces(changes).is_err() => Reserve::HealingInLargeNamespace,
+        Purpose::Healing => Reserve::Healing,
+        Purpose::Ordinary if shares.is_in_small_namespace(changes) => Reserve::SmallNamespace,
+        Purpose::Ordinary | Purpose::Event => Reserve::None,
     };
-    if after <= bound { Ok(()) } else { Err(Error::Full { bytes, max }) }
+    check_reserve(state, after, max, reserve)?;
+    match purpose {
+        Purpose::Ordinary | Purpose::Event => {
+            shares.check_consumers(changes)?;
+            shares.check_namespaces(changes)?;
+        }
+        Purpose::Healing => shares.check_healing(changes)?,
+        Purpose::Unlimited | Purpose::Needed(_) => {}
+    }
+    Ok(None)
 }
 
-/// Checks a transaction while disks are nearly full and the state may hold `max` bytes: as [`check`], and nothing large
-/// that does not make the state smaller, because it takes as much of the log as a new object.
-pub(crate) fn check_under_disk_pressure(state: &State, transaction: &Transaction, max: u64) -> bool {
-    let rewrites = transaction.size() > LARGE_BYTES_MIN
-        && state.bytes_after(&transaction.changes) >= state.bytes()
-        && !transaction.changes.iter().any(|change| marks_deletion(state, change));
-    !rewrites && check(state, transaction, max).is_ok()
+/// Checks a transaction while disks are nearly full and the state may hold `max` bytes. Shares do not apply, because the
+/// space may be taken by other files. Nothing large is accepted unless it makes the state smaller, because it takes as
+/// much of the log as a new object.
+///
+/// # Errors
+/// [`Error::DisksFull`].
+pub(crate) fn check_under_disk_pressure(
+    state: &State,
+    transaction: &Transaction,
+    max: u64,
+    allowance: &Allowance,
+) -> Result<Option<Charge>, Error> {
+    let after = state.bytes_after(&transaction.changes);
+    if after < state.bytes() || transaction.changes.iter().any(|change| marks_deletion(state, change)) {
+        return Ok(None);
+    }
+    if transaction.size() > LARGE_BYTES_MIN {
+        return Err(Error::DisksFull);
+    }
+    if after == state.bytes() {
+        return Ok(None);
+    }
+    let outcome = match Purpose::of(state, transaction, after - state.bytes()) {
+        Purpose::Unlimited => Ok(None),
+        Purpose::Needed(need) => check_needed(state, after, max, need, allowance),
+        Purpose::Healing => check_reserve(state, after, max, Reserve::Healing).map(|()| None),
+        Purpose::Ordinary | Purpose::Event => check_reserve(state, after, max, Reserve::None).map(|()| None),
+    };
+    outcome.map_err(|_| Error::DisksFull)
 }
 
-/// Whether a change sets the deletion timestamp of an object. Only a deletion writes that: updates keep what was there.
-fn marks_deletion(state: &State, change: &Change) -> bool {
-    let Change::Put { key, object } = change else { return false };
-    object.meta.deleting && state.get(key).is_some_and(|stored| !stored.meta().deleting)
+fn check_reserve(state: &State, after: u64, max: u64, reserve: Reserve) -> Result<(), Error> {
+    let bound = max.saturating_add(max / STEP_DIVISOR * reserve as u64);
+    if after <= bound { Ok(()) } else { Err(Error::Full { bytes: state.bytes(), max }) }
 }
 
-/// Whether an object exists and is being deleted.
-fn is_being_deleted(state: &State, change: &Change) -> bool {
-    state.get(change.key()).is_some_and(|stored| stored.meta().deleting)
-}
-
-fn resource(change: &Change) -> &str {
-    change.key().resource.as_str()
-}
-
-fn is_creation(state: &State, change: &Change) -> bool {
-    matches!(change, Change::Put { key, .. } if state.get(key).is_none())
+fn check_needed(
+    state: &State,
+    after: u64,
+    max: u64,
+    need: Need,
+    allowance: &Allowance,
+) -> Result<Option<Charge>, Error> {
+    let Err(full) = check_reserve(state, after, max, Reserve::Needed) else { return Ok(None) };
+    let charge = Charge { need, bytes: after - state.bytes() };
+    if allowance.covers(&charge, max) { Ok(Some(charge)) } else { Err(full) }
 }

@@ -147,14 +147,16 @@ async fn full_store_accepts_essential_and_shrinking_writes() {
     let (store, direct) = DirectProposer::start();
     let event = |length| of("events", holding("event", length, false));
     direct.write(vec![holding("a", 50_000, false), holding("b", 50_000, false), holding("going", 1, true), event(1)]);
+    direct.write(vec![of("controllerrevisions.apps", holding("first", 1, false))]);
     let bytes = store.current().bytes();
     let (client, node, leader) = (Origin::Client("c".into()), Origin::Node("n".into()), Origin::Leader(direct.lead(1)));
     let marked = |length| holding("a", length, true);
     let updated = |length| holding("a", length, false);
     let delete = || Change::Delete { key: Key::new("configmaps", "d", "a") };
     let revision = || of("controllerrevisions.apps", holding("c", 10_000, false));
+    let pod = |length| of("pods", holding("c", length, false));
     // Limits: with room, without, with the reserve of clients used up, and with that of all used up.
-    let limits = [2 * bytes, bytes, bytes / 11 * 10, bytes / 2];
+    let limits = [2 * bytes, bytes, bytes / 26 * 25, bytes / 2];
     let rows = [
         (&client, holding("c", 1, false), [true, false, false, false]),
         (&client, revision(), [true, false, false, false]),
@@ -163,16 +165,16 @@ async fn full_store_accepts_essential_and_shrinking_writes() {
         (&client, updated(50_000), [true, true, true, true]),
         (&client, updated(49_999), [true, true, true, true]),
         (&client, marked(50_100), [true, true, true, true]),
-        (&client, holding("going", 3_000, true), [true, true, false, false]),
+        (&client, holding("going", 3_000, true), [true, true, true, false]),
         (&client, delete(), [true, true, true, true]),
-        (&node, holding("c", 1, false), [true, true, true, false]),
-        (&node, holding("c", 10_000, false), [true, true, false, false]),
-        (&node, holding("c", 20_000, false), [true, false, false, false]),
+        (&node, pod(1), [true, true, true, false]),
+        (&node, pod(5_000), [true, true, false, false]),
+        (&node, pod(10_000), [true, false, false, false]),
         (&node, updated(60_000), [true, true, true, true]),
         (&node, event(100), [true, false, false, false]),
-        (&leader, holding("c", 1, false), [true, true, true, false]),
-        (&leader, holding("c", 10_000, false), [true, true, false, false]),
-        (&leader, holding("c", 20_000, false), [true, false, false, false]),
+        (&leader, pod(1), [true, true, true, false]),
+        (&leader, pod(5_000), [true, true, false, false]),
+        (&leader, pod(10_000), [true, false, false, false]),
         (&leader, revision(), [true, true, true, false]),
         (&leader, of(DATA_KEYS, holding("c", 10_000, false)), [true, true, true, false]),
         (&leader, updated(60_000), [true, true, true, true]),
@@ -225,7 +227,7 @@ async fn full_store_rejects_a_growing_write_before_proposing_it() {
     };
     let refused = write(vec![], holding("c", 10_000, false)).await.unwrap_err();
     assert!(matches!(refused, Error::Full { .. }), "{refused}");
-    assert!(refused.to_string().contains("Delete unused objects, or raise stateMibMax"), "{refused}");
+    assert!(refused.to_string().contains("Delete unused objects, or give every master more memory"), "{refused}");
     let key = Key::new("configmaps", "d", "a");
     let exists = write(vec![Precondition::Absent(key.clone())], holding("a", 20_000, false)).await;
     assert_eq!(

@@ -72,6 +72,13 @@ impl Watch {
         Ok(events)
     }
 
+    /// Marks an event of the last batch, and all later ones, as unread. A reader that cannot handle the whole batch yet
+    /// need not keep the rest in memory.
+    pub fn put_back(&mut self, first_unread: &Event) {
+        self.at = before(first_unread.revision());
+        self.inbox.add_all_after(self.at);
+    }
+
     /// Reads one batch from the history.
     fn search(&mut self, after: Revision) -> Result<Vec<Arc<Event>>, Error> {
         let state = self.replica.shared();

@@ -111,3 +111,14 @@ async fn concurrent_evictions_never_exceed_the_disruption_budget() {
         pods["items"].as_array().unwrap().iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_string());
     assert_eq!((leaving.count(), allowed(&world).await), (5, json!(0)));
 }
+
+#[tokio::test]
+async fn eviction_of_the_beta_version_respects_a_budget_whose_name_is_no_dns_name() {
+    let world = World::new().await;
+    budget(&world, "web_queryFrontend", 1).await;
+    for (name, code) in [("p1", 201), ("p2", 429)] {
+        running(&world, name, json!({"app": "x"})).await;
+        let eviction = json!({"apiVersion": "policy/v1beta1", "kind": "Eviction", "metadata": {"name": name}});
+        world.post(&format!("{PODS}/{name}/eviction"), &eviction).await.expect(code);
+    }
+}

@@ -94,6 +94,33 @@ async fn full_store_still_accepts_heartbeats_leases_and_scale_downs() {
 }
 
 #[tokio::test]
+async fn operator_gets_out_of_a_store_whose_reserve_is_used_up() {
+    let world = World::new().await;
+    for name in ["a", "b", "c", "d"] {
+        world.post(CM, &holding(name, 900_000)).await.expect(201);
+    }
+    let system = identity::token::NAMESPACE;
+    world.post("/api/v1/namespaces", &json!({"metadata": {"name": system}})).await;
+    world.post(DEPLOYMENTS, &deployment("web", 1_000_000)).await.expect(201);
+    world.post("/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await.expect(201);
+    world.api.store.set_bytes_max(world.api.store.current().bytes() / 2);
+    world.post(CM, &config_map("more")).await.expect(500);
+    world.post(DEPLOYMENTS, &deployment("more", 1)).await.expect(500);
+
+    let scale = format!("{DEPLOYMENTS}/web/scale?fieldManager=another");
+    world.patch(&scale, "merge-patch", &json!({"spec": {"replicas": 3}})).await.expect(200);
+    let applied = json!({"metadata": {"annotations": {"last-applied": "x".repeat(3_000)}}});
+    world.patch(&format!("{DEPLOYMENTS}/web"), "merge-patch", &applied).await.expect(200);
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "10"}}});
+    world.post("/api/v1/namespaces/d/resourcequotas", &quota).await.expect(201);
+    world.patch("/api/v1/nodes/n1", "merge-patch", &json!({"spec": {"unschedulable": true}})).await.expect(200);
+    world.post(LEASES, &json!({"metadata": {"name": "lead"}, "spec": {"holderIdentity": "a"}})).await.expect(201);
+    let token = json!({"metadata": {"name": format!("{}abcdef", identity::token::SECRET_PREFIX)}});
+    world.post(&format!("/api/v1/namespaces/{system}/secrets"), &token).await.expect(201);
+    world.delete("/api/v1/namespaces/d").await.expect(200);
+}
+
+#[tokio::test]
 async fn user_who_has_filled_the_store_can_be_revoked() {
     let world = World::new().await;
     let level = objects::records::level::record(state::level::ACCESS_RECORDS, "u", base::clock::now()).unwrap();

@@ -8,6 +8,7 @@ pub(crate) mod owner_index;
 pub(crate) mod queue;
 pub(crate) mod reads;
 pub(crate) mod relations;
+mod round_robin;
 pub(crate) mod runner;
 pub(crate) mod selector_index;
 pub(crate) mod stepper;

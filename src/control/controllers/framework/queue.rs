@@ -11,6 +11,8 @@ use base::Backoff;
 use objects::Key;
 use tokio::time::Instant;
 
+use super::round_robin::RoundRobin;
+
 /// Longest delay after the first failure of a key; doubles with each further one.
 const DELAY_MIN: Duration = Duration::from_millis(5);
 /// No key waits longer than this for its next attempt.
@@ -23,7 +25,7 @@ const INITIAL_SHARE: usize = 4;
 /// Keys that are ready, being worked on, or due later.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    ready: VecDeque<Key>,
+    ready: RoundRobin,
     /// Keys in `ready`.
     waiting: HashSet<Key>,
     /// Keys being worked on, and whether they were added meanwhile.
@@ -56,7 +58,7 @@ impl Queue {
         } else if let Some(until) = self.paused.get(&key).copied() {
             self.add_soon(key, until);
         } else if self.waiting.insert(key.clone()) {
-            self.ready.push_back(key);
+            self.ready.push(key);
         }
     }
 
@@ -87,7 +89,7 @@ impl Queue {
     /// The next ready key; it counts as being worked on until [`Queue::done`] or [`Queue::failed`].
     pub fn take(&mut self) -> Option<Key> {
         let prefers_initial = self.ready.is_empty() || self.taken % INITIAL_SHARE == INITIAL_SHARE - 1;
-        let key = prefers_initial.then(|| self.take_initial()).flatten().or_else(|| self.ready.pop_front())?;
+        let key = prefers_initial.then(|| self.take_initial()).flatten().or_else(|| self.ready.pop())?;
         self.taken = self.taken.wrapping_add(1);
         self.waiting.remove(&key);
         if self.soon.remove(&key)
@@ -168,6 +170,17 @@ mod tests {
 
     fn key(name: &str) -> Key {
         Key::new("pods", "d", name)
+    }
+
+    #[test]
+    fn namespaces_take_turns() {
+        let mut queue = Queue::default();
+        let other = Key::new("pods", "other", "a");
+        for key in [key("a"), key("b"), key("c"), other.clone()] {
+            queue.add(key);
+        }
+        let order: Vec<Key> = std::iter::from_fn(|| queue.take()).collect();
+        assert_eq!(order, [key("a"), other, key("b"), key("c")]);
     }
 
     #[test]

@@ -24,6 +24,8 @@ use crate::{Context, Error};
 
 /// Terminated pods deleted in one sync.
 const BATCH: usize = 500;
+/// One terminated pod is kept for so many bytes of the state's limit, so that they take about a seventh of a small state.
+const LIMIT_BYTES_PER_POD: u64 = 32 << 10;
 
 /// The controller. Its keys are pods, and one that stands for all terminated pods.
 pub(crate) struct PodGc {
@@ -88,7 +90,9 @@ impl PodGc {
     }
 
     async fn delete_terminated(&self, state: &State) -> Result<Requeue, Error> {
-        let surplus = |count: usize| count.saturating_sub(self.context.options.ended_pods_max).min(BATCH);
+        let fitting = usize::try_from(self.context.store.bytes_max() / LIMIT_BYTES_PER_POD).unwrap_or(usize::MAX);
+        let kept = self.context.options.ended_pods_max.min(fitting);
+        let surplus = |count: usize| count.saturating_sub(kept).min(BATCH);
         let pods = self.indexes.oldest(state, &Relation::Terminated, surplus);
         if pods.is_empty() {
             return Ok(Requeue::Never);

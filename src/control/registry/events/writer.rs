@@ -113,6 +113,8 @@ async fn write(store: &FencedStore, namespace: &str, mut notes: &[(Note, i64)]) 
             Err(Error::Store(store::Error::Refused(Refusal::Fenced(_)))) => return Outcome::Over,
             // No events are written in a namespace that is being deleted or does not exist.
             Err(Error::Store(store::Error::Refused(Refusal::Terminating(_) | Refusal::NotFound(_)))) => break,
+            // Retries would delay the events of all other namespaces.
+            Err(Error::Store(error)) if error.is_full() => break,
             Err(error) => {
                 tracing::debug!(%error, namespace, "failed to write events");
                 failures += 1;

@@ -116,6 +116,7 @@ impl Mirror {
 
     /// Records that a plan has added a pod to a node of the snapshot.
     pub fn assume(&mut self, key: &Key, node: &str, info: &Arc<PodInfo>) {
+        self.queue.backlogs.got_node(&info.template);
         self.changes.added.insert(Arc::clone(&info.template.id), Arc::clone(&info.template));
         self.assigned.insert(key.clone(), Assigned { node: node.to_owned(), info: Arc::clone(info) });
     }
@@ -124,6 +125,7 @@ impl Mirror {
     pub fn unassign(&mut self, key: &Key) {
         if let Some(Assigned { node, info }) = self.assigned.remove(key) {
             self.snapshot.remove_pod(&node, &info);
+            self.queue.backlogs.left_node(&info.template);
             self.changes.freed = true;
         }
     }

@@ -9,6 +9,7 @@ use objects::Key;
 use state::{Revision, Stored};
 use tokio::time::Instant;
 
+use super::backlogs::Backlogs;
 use crate::pod::{PodInfo, Template, TemplateId};
 
 /// The event FailedScheduling is repeated for the same pod and message after this time at the earliest.
@@ -16,6 +17,11 @@ const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
 /// The place of a pod in the queue: the highest priority first, then the oldest.
 type Position = (Reverse<i32>, Revision);
+
+/// The highest priority of some pods; `None`, which is less than any priority, if there are no pods.
+fn first_priority(pods: &BTreeMap<Position, Key>) -> Option<i32> {
+    pods.first_key_value().map(|((Reverse(priority), _), _)| *priority)
+}
 
 /// A pod without a node, or one whose claims may still have to be bound on the node that somebody else has chosen.
 #[derive(Debug, Clone)]
@@ -70,12 +76,15 @@ impl Parked {
     }
 }
 
-/// A waiting pod is active, parked or failed, or none of these while it is being planned and written.
+/// A waiting pod is active, deferred, parked or failed, or none of these while it is being planned and written.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pods: HashMap<Key, Waiting>,
     /// Pods for the next plan.
     active: BTreeMap<Position, Key>,
+    /// Pods of backlogs, which are planned after the active ones of the same priority.
+    deferred: BTreeMap<Position, Key>,
+    pub backlogs: Backlogs,
     parked: HashMap<TemplateId, Parked>,
     /// Whether some group in `parked` may be due.
     has_due: bool,
@@ -98,8 +107,10 @@ impl Queue {
         let is_parked = self.parked.get(&pod.info.template.id).is_some_and(|group| group.pods.contains_key(&position));
         if !self.pods.get(&key).is_some_and(is_same) {
             self.remove(&key);
+            self.backlogs.add(&pod.info.template);
             self.active.insert(position, key.clone());
         } else if !is_parked {
+            self.deferred.remove(&position);
             self.failed.remove(&position);
             self.active.insert(position, key.clone());
         }
@@ -110,6 +121,7 @@ impl Queue {
         let Some(pod) = self.pods.remove(key) else { return };
         self.unlist(&pod);
         self.reported.remove(key);
+        self.backlogs.remove(&pod.info.template);
     }
 
     pub fn get(&self, key: &Key) -> Option<&Waiting> {
@@ -117,17 +129,30 @@ impl Queue {
     }
 
     pub fn has_active(&self) -> bool {
-        !self.active.is_empty()
+        !self.active.is_empty() || first_priority(&self.deferred) > self.backlogs.held_priority()
     }
 
+    /// Whether parked pods wait only for the end of a pause.
     pub fn has_due(&self) -> bool {
-        self.has_due
+        self.has_due && self.backlogs.held_priority().is_none()
     }
 
-    /// Takes the first active pods.
+    /// Takes the pods for the next plan.
     pub fn take(&mut self, limit: usize) -> Vec<Waiting> {
-        let keys = std::iter::from_fn(|| self.active.pop_first()).take(limit);
-        keys.filter_map(|(_, key)| self.pods.get(&key).cloned()).collect()
+        let held_priority = self.backlogs.held_priority();
+        let mut taken = Vec::new();
+        while taken.len() < limit {
+            let is_deferred = first_priority(&self.deferred) > first_priority(&self.active).max(held_priority);
+            let next = if is_deferred { self.deferred.pop_first() } else { self.active.pop_first() };
+            let Some((position, key)) = next else { break };
+            let Some(pod) = self.pods.get(&key) else { continue };
+            if !is_deferred && pod.info.nominated.is_none() && self.backlogs.contains(&pod.info.template) {
+                self.deferred.insert(position, key);
+            } else {
+                taken.push(pod.clone());
+            }
+        }
+        taken
     }
 
     /// Returns a pod that was taken but not planned.
@@ -141,6 +166,9 @@ impl Queue {
     pub fn park(&mut self, key: &Key, depends_on_pods: bool) {
         let Some(pod) = self.pods.get(key) else { return };
         let template = &pod.info.template;
+        if depends_on_pods {
+            self.backlogs.found_no_room(template);
+        }
         let group = self.parked.entry(Arc::clone(&template.id)).or_insert_with(|| Parked {
             template: Arc::clone(template),
             pods: BTreeMap::new(),
@@ -176,15 +204,24 @@ impl Queue {
     }
 
     /// Activates the parked pods that are due. While retries are paused, only those whose place an active pod of lower
-    /// priority could take.
+    /// priority could take. During a vacancy, its replacements are not paused, and their competitors stay parked.
     pub fn retry_due(&mut self, is_paused: bool) {
-        let lowest = self.active.last_key_value().map(|((Reverse(priority), _), _)| *priority);
-        if !self.has_due || is_paused && lowest.is_none() {
+        let last = [&self.active, &self.deferred].into_iter().filter_map(BTreeMap::last_key_value);
+        let lowest = last.map(|((Reverse(priority), _), _)| *priority).min();
+        let held_priority = self.backlogs.held_priority();
+        if !self.has_due || is_paused && lowest.is_none() && held_priority.is_none() {
             return;
         }
         self.has_due = false;
         self.parked.retain(|_, group| {
-            let is_released = group.is_due && (!is_paused || Some(group.template.priority) > lowest);
+            let priority = group.template.priority;
+            let is_released = group.is_due
+                && match held_priority {
+                    Some(held) => {
+                        priority > held || !group.depends_on_pods || self.backlogs.fills_vacancy(&group.template)
+                    }
+                    None => !is_paused || Some(priority) > lowest,
+                };
             if is_released {
                 self.active.extend(std::mem::take(&mut group.pods));
             } else {
@@ -195,8 +232,14 @@ impl Queue {
     }
 
     /// Whether to record an event for an unschedulable pod: at once when the message is new, otherwise at intervals.
+    /// The events of a backlog are not repeated.
     pub fn report(&mut self, key: &Key, message: &str, now: Instant) -> bool {
-        if self.reported.get(key).is_some_and(|(known, at)| known == message && now < *at + REPEAT_AFTER) {
+        let is_backlog = self.pods.get(key).is_some_and(|pod| self.backlogs.contains(&pod.info.template));
+        if self
+            .reported
+            .get(key)
+            .is_some_and(|(known, at)| known == message && (is_backlog || now < *at + REPEAT_AFTER))
+        {
             return false;
         }
         self.reported.insert(key.clone(), (message.to_owned(), now));
@@ -206,6 +249,7 @@ impl Queue {
     fn unlist(&mut self, pod: &Waiting) {
         let (position, id) = (pod.position(), &pod.info.template.id);
         self.active.remove(&position);
+        self.deferred.remove(&position);
         self.failed.remove(&position);
         if let Some(group) = self.parked.get_mut(id) {
             group.pods.remove(&position);

@@ -7,7 +7,7 @@ use serde_json::json;
 use state::Stored;
 
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
-use super::{backends, candidates, limit_range, node, quota, template};
+use super::{backends, candidates, full_state, limit_range, node, quota, template};
 use crate::finding::{Cause, Finding, ObjectRef, Severity};
 use crate::inspector::{Inspector, Lookup};
 use crate::summaries::{self, Basic, PodHealth, Workload};
@@ -67,6 +67,9 @@ pub(super) fn reason(message: &str) -> &str {
 
 /// Reads the refusal of a workload's pod. Its words are those of Kubernetes' admission plugins.
 pub(super) fn refusal<'a>(view: &Inspector<'a>, owner: &ObjectRef, message: &str) -> Diagnosis<'a> {
+    if let Some(finding) = full_state::refusal(view, owner, message) {
+        return finding.into();
+    }
     let (namespace, edit) = (&owner.namespace, owner.kubectl("edit"));
     let finding = if let Some(webhook) = between(message, "failed calling webhook \"", "\"") {
         return dead_webhook(view, webhook, message);

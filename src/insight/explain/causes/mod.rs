@@ -12,6 +12,7 @@ mod cron_job;
 mod custom;
 mod deletion;
 mod diagnosis;
+pub(crate) mod full_state;
 mod granted;
 mod grants;
 mod holders;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use state::{Stored, Term};
 
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
-use super::{admission, cron_job, job, job_hosts, quota, shutdown};
+use super::{admission, cron_job, full_state, job, job_hosts, quota, shutdown};
 use crate::checks::{Check, Outcome};
 use crate::finding::{Cause, Finding, ObjectRef};
 use crate::inspector::{Inspector, Purpose};
@@ -85,6 +85,9 @@ fn suspended(name: &ObjectRef) -> Finding {
 /// A CronJob has no condition for a refusal.
 fn refused_job(view: &Inspector<'_>, stored: &Stored, name: &ObjectRef) -> Option<Finding> {
     let event = view.event(&stored.key, &CREATIONS).filter(|event| event.reason == "FailedCreate")?;
+    if let Some(finding) = full_state::refusal(view, name, &event.message) {
+        return Some(finding);
+    }
     let reason = admission::reason(event.message.trim_start_matches("Error creating job: "));
     let finding = Cause::PodRefused.problem(format!("The Jobs of {name} are refused: {reason}"));
     let finding = finding.because_of(quota::counted_in(view, &name.namespace, reason));
@@ -106,6 +109,9 @@ fn deployment<'a>(view: &Inspector<'a>, workload: &Workload, name: &ObjectRef) -
         return admission::refusal(view, name, &refusal.message);
     }
     let stalled = status.conditions.with("Progressing", "False").map(|progress| {
+        if let Some(finding) = full_state::refusal(view, name, &progress.message) {
+            return finding;
+        }
         if progress.reason == "ReplicaSetCreateError" {
             return Cause::PodRefused
                 .problem(format!("The ReplicaSet of {name} is refused: {}", admission::reason(&progress.message)))

@@ -165,3 +165,37 @@ fn denial_names_the_one_misspelt_resource_of_a_working_rule() {
         .with(rbac("RoleBinding", json!({"roleRef": {"kind": "Role", "name": "r"}, "subjects": [subject]})))
         .expect(r#"is called "pods/log", not "pods/logs""#, "");
 }
+
+#[test]
+fn full_state_names_its_largest_consumer_only_to_those_who_may_list_it() {
+    let world = refused("the cluster is full: its objects use 16 MiB")
+        .with("ConfigMap private/large", &format!("data: {{a: {}}}", "x".repeat(10_000)));
+    world.problem("rs/r", "Namespace private has 1 configmaps");
+    let report = world.hiding(&["private"]).why("rs/r").render();
+    assert!(report.contains("Ask an administrator") && !report.contains("private"), "{report}");
+}
+
+#[test]
+fn runaway_is_named_with_the_command_that_scales_its_deployment() {
+    let world = refused("the cluster is full for pods of ReplicaSet r: they have used up their share")
+        .with("ConfigMap large", &format!("data: {{a: {}}}", "x".repeat(10_000)))
+        .with("ReplicaSet r", "spec: {replicas: 1000000}")
+        .pod("p", "")
+        .owned("Pod p", "ReplicaSet r")
+        .owned("ReplicaSet r", "Deployment web");
+    let report = world.why("rs/r").render();
+    assert!(report.contains("kubectl scale -n default deployment/web --replicas="), "{report}");
+}
+
+#[test]
+fn pod_that_its_node_has_not_admitted_holds_nothing_there() {
+    let spec = |cpu: u32| {
+        format!("spec: {{nodeName: a, containers: [{{name: main, resources: {{requests: {{cpu: '{cpu}'}}}}}}]}}")
+    };
+    World::new()
+        .pod("running", "")
+        .with("Pod running", &spec(1))
+        .with("Pod next", &format!("{}, status: {{phase: Pending}}", spec(64)))
+        .with("Pod rejected", &format!("{}, status: {{phase: Failed, reason: OutOfcpu}}", spec(64)))
+        .problem("pod/rejected", "The largest holders of cpu: Pod default/running (1).");
+}

@@ -132,7 +132,8 @@ impl Gauges {
             damaged,
         );
         self.one("raft_members_differing", "Members whose state differs from this master's", differing);
-        self.one("recent_repairs", "Repairs of this master in the last 24 hours", health.repairs.len() as u64);
+        let repairs = health.repairs.len() + health.rewrites.len();
+        self.one("recent_repairs", "Repairs of this master in the last 24 hours", repairs as u64);
         let by_member = |value: &dyn Fn(&MemberFacts) -> Option<u64>| -> Vec<(Labels, u64)> {
             let labels = |member: &MemberFacts| vec![("member", member.name.clone()), ("id", member.id.to_string())];
             facts.members.iter().filter_map(|member| Some((labels(member), value(member)?))).collect()

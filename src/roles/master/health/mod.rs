@@ -3,6 +3,7 @@
 mod facts;
 mod former_masters;
 mod lag;
+mod largest_consumer;
 mod metrics;
 mod monitor;
 mod node_clocks;
@@ -14,6 +15,7 @@ pub use facts::{
     Validity,
 };
 pub(crate) use former_masters::FormerMasters;
+pub use largest_consumer::LargestConsumer;
 pub(crate) use metrics::{backup_store_exposition, exposition, volume_exposition};
 pub(crate) use monitor::Monitor;
 pub use saved_keys::record_saved_keys;

@@ -19,20 +19,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
             "Free up disk space, or delete objects with `kubectl delete`.",
         ));
     }
-    let (bytes, bytes_max) = (seen.cluster.size.bytes, seen.cluster.size.bytes_max);
-    // At 80 percent, as in the masters' logs.
-    if bytes_max > 0 && bytes / 4 >= bytes_max / 5 {
-        let severity = if bytes >= bytes_max { Critical } else { Warning };
-        found.push(severity.finding(
-            "state-size",
-            format!(
-                "The cluster uses {} of {} MiB: at the limit, nothing can be created.",
-                bytes >> 20,
-                bytes_max >> 20
-            ),
-            "Delete objects with `kubectl delete`, or raise `stateMibMax` in the configuration of every master.",
-        ));
-    }
+    found.extend(super::state_size::find(seen));
     for (master, facts) in seen.answering() {
         found.extend(space(&master.name, facts));
         found.extend(facts.disk_stall_ms.map(|ms| {

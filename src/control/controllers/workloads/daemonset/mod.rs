@@ -1,6 +1,5 @@
 //! DaemonSets: run one pod on every eligible node.
 
-mod backoff;
 mod decide;
 mod nodes;
 mod template;
@@ -22,13 +21,15 @@ use crate::framework::owner_index::OwnerIndex;
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::framework::writes::{map_at, update_status};
 use crate::pods::{self, BURST_REPLICAS, Phase, from_template};
+use crate::workloads::backoff::PodBackoff;
 use crate::workloads::revisions::{self, HASH_LABEL, RevisionHistory};
 use crate::{Context, Error};
-use backoff::PodBackoff;
 use decide::{DaemonPod, Spec, Step};
 use nodes::{NODES, NodeTracker, SetPod};
 
 const COMPONENT: &str = "daemonset-controller";
+/// The longest delay before a terminated pod is replaced.
+const BACKOFF_MAX: Duration = Duration::from_secs(15 * 60);
 
 const DAEMON_SETS: ControllerRefs =
     ControllerRefs { owners: "daemonsets.apps", kind: "DaemonSet", managed: "pods", can_adopt: |_, _| true };
@@ -45,7 +46,12 @@ pub(crate) struct DaemonSets {
 
 impl DaemonSets {
     pub fn new(context: Context) -> Self {
-        Self { context, owners: OwnerIndex::new(&DAEMON_SETS), nodes: Mutex::default(), backoff: Mutex::default() }
+        Self {
+            context,
+            owners: OwnerIndex::new(&DAEMON_SETS),
+            nodes: Mutex::default(),
+            backoff: Mutex::new(PodBackoff::up_to(BACKOFF_MAX)),
+        }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {

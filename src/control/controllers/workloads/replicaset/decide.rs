@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use objects::{IndexedMeta, conditions};
 use serde_json::{Value, json};
 
-use crate::pods::{BURST_REPLICAS, Phase, PodInfo};
+use crate::pods::{BATCH_PODS_MAX, BURST_REPLICAS, Phase, PodInfo};
 
 /// The least time between writes of a set's status that show only partial progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,6 +47,18 @@ pub(super) fn scale(desired: i64, pods: &[PodInfo], related: impl FnOnce() -> Ha
     let related = related();
     active.sort_by_cached_key(|pod| rank(pod, &related));
     Scale::Delete(active[..surplus].iter().map(|pod| pod.name.clone()).collect())
+}
+
+impl Scale {
+    /// The step while `rejected` pods wait for their back-off. Each keeps the place of a replica, and after many
+    /// rejections no more pods are tried.
+    pub fn during_backoff(self, rejected: usize) -> Self {
+        match self {
+            Self::Create(missing) if rejected >= missing.min(BATCH_PODS_MAX) => Self::Keep,
+            Self::Create(missing) => Self::Create(missing - rejected),
+            other => other,
+        }
+    }
 }
 
 type Rank =

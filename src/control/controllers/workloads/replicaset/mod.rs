@@ -22,6 +22,7 @@ use crate::framework::owner_index::OwnerIndex;
 use crate::framework::runner::{Controller, Requeue};
 use crate::framework::writes::{has_status, update_status};
 use crate::pods::{self, PodInfo, from_template, is_terminal};
+use crate::workloads::rejections::{Rejections, is_rejected};
 use crate::{Context, Error};
 use decide::{Scale, Spec};
 
@@ -36,6 +37,7 @@ pub(crate) struct ReplicaSets {
     context: Context,
     sets: &'static ControllerRefs,
     owners: OwnerIndex,
+    rejections: Rejections,
     component: &'static str,
     /// When the status of a set was last written, if that was recently.
     status_writes: Mutex<HashMap<Key, Instant>>,
@@ -53,7 +55,14 @@ impl ReplicaSets {
     }
 
     fn of(context: Context, sets: &'static ControllerRefs, component: &'static str) -> Self {
-        Self { context, sets, owners: OwnerIndex::new(sets), component, status_writes: Mutex::default() }
+        Self {
+            context,
+            sets,
+            owners: OwnerIndex::new(sets),
+            rejections: Rejections::new(),
+            component,
+            status_writes: Mutex::default(),
+        }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -69,8 +78,19 @@ impl ReplicaSets {
         let infos: Vec<PodInfo> = owned.iter().map(|pod| PodInfo::of(pod)).collect::<Result<_, _>>()?;
         let desired = set["spec"]["replicas"].as_i64().unwrap_or(1);
         let mut failure = None;
+        let mut backoff = None;
         if !stored.meta().deleting {
-            let scale = decide::scale(desired, &infos, || related_pods(&state, self.sets, stored));
+            let rejected: Vec<String> =
+                owned.iter().filter(|pod| is_rejected(pod)).map(|pod| pod.key.name.to_string()).collect();
+            if !rejected.is_empty() {
+                backoff = self.rejections.delay(stored);
+            }
+            let scale = if rejected.is_empty() || backoff.is_some() {
+                decide::scale(desired, &infos, || related_pods(&state, self.sets, stored))
+                    .during_backoff(rejected.len())
+            } else {
+                Scale::Delete(rejected)
+            };
             match scale {
                 Scale::Keep => {}
                 Scale::Create(number) => {
@@ -101,7 +121,7 @@ impl ReplicaSets {
         let (status, wait) = decide::status(&set["status"], spec, &labelled, base::clock::now());
         let retry = decide::retry_delay(&status, base::clock::now());
         let postponed = self.write_status(&owner, status).await?;
-        let wait = wait.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
+        let wait = wait.map(|seconds| Duration::from_secs(seconds.unsigned_abs())).into_iter().chain(backoff).min();
         Ok(match (postponed, wait) {
             (Some(delay), _) => Requeue::Soon(delay),
             _ if failure.is_some() => Requeue::Refused(wait.map_or(retry, |wait| wait.min(retry))),

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use crate::pods::{Phase, PodInfo};
 
+/// The most pods that one step creates. They are written one by one, and other sets wait for their turn.
+const CREATIONS_MAX: usize = 100;
+
 /// The spec of a StatefulSet.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Spec {
@@ -121,7 +124,7 @@ pub(super) fn step(wanted: &Spec, pods: &[Replica], now: Timestamp) -> Step {
             }
             Some(pod) => !wanted.is_available(pod, now),
         };
-        if waits && wanted.ordered {
+        if (waits && wanted.ordered) || step.create.len() == CREATIONS_MAX {
             return step;
         }
     }

@@ -19,6 +19,7 @@ use crate::framework::owner_index::OwnerIndex;
 use crate::framework::runner::{Controller, Requeue, keys_of};
 use crate::framework::writes::{background, kind_named, update_status};
 use crate::pods::{self, PodInfo, from_template};
+use crate::workloads::rejections::{Rejections, is_rejected};
 use crate::workloads::revisions::{self, HASH_LABEL, Revision, RevisionHistory};
 use crate::{Context, Error};
 use decide::{Replica, Spec, Step};
@@ -42,6 +43,7 @@ const REVISIONS: ControllerRefs =
 pub(crate) struct StatefulSets {
     context: Context,
     owners: OwnerIndex,
+    rejections: Rejections,
 }
 
 /// A pod of a set, as stored and as decisions read it.
@@ -49,7 +51,7 @@ type SetPod = (Arc<Stored>, Replica);
 
 impl StatefulSets {
     pub fn new(context: Context) -> Self {
-        Self { context, owners: OwnerIndex::new(&STATEFUL_SETS) }
+        Self { context, owners: OwnerIndex::new(&STATEFUL_SETS), rejections: Rejections::new() }
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, Error> {
@@ -74,11 +76,14 @@ impl StatefulSets {
         let pods = read_pods(&state, stored)?;
         let replicas: Vec<Replica> = pods.iter().map(|(_, replica)| replica.clone()).collect();
         let mut refused = None;
+        let mut backoff = None;
         if !deleting {
             if self.update_pods(&state, &owner, &wanted, &pods).await? {
                 return Ok(Requeue::Now);
             }
-            let step = decide::step(&wanted, &replicas, base::clock::now());
+            let mut step = decide::step(&wanted, &replicas, base::clock::now());
+            backoff = self.hold_back_rejected(stored, &pods, &mut step);
+            step.delete.truncate(pods::BURST_REPLICAS);
             match self.apply(&state, &owner, &wanted, &history, &pods, step).await {
                 Ok(true) => return Ok(Requeue::Now),
                 Ok(false) => {}
@@ -92,11 +97,27 @@ impl StatefulSets {
         let mut live: HashSet<&str> = replicas.iter().map(|replica| replica.revision.as_str()).collect();
         live.extend([current, update]);
         history.truncate(&self.context, &state, &owner, &live).await?;
+        let wait = wait.map(|seconds| Duration::from_secs(seconds.unsigned_abs())).into_iter().chain(backoff).min();
         match (refused, wait) {
             (Some(error), _) => Err(error),
-            (None, Some(seconds)) => Ok(Requeue::After(Duration::from_secs(seconds.unsigned_abs()))),
+            (None, Some(wait)) => Ok(Requeue::After(wait)),
             (None, None) => Ok(Requeue::Never),
         }
+    }
+
+    /// Keeps a step from replacing rejected pods during their back-off, and returns the time that is left of it.
+    fn hold_back_rejected(&self, set: &Stored, pods: &[SetPod], step: &mut Step) -> Option<Duration> {
+        let rejected: HashSet<&str> =
+            pods.iter().filter(|(pod, _)| is_rejected(pod)).map(|(pod, _)| &*pod.key.name).collect();
+        if !step.delete.iter().any(|name| rejected.contains(name.as_str())) {
+            return None;
+        }
+        let delay = self.rejections.delay(set)?;
+        step.delete.retain(|name| !rejected.contains(name.as_str()));
+        if rejected.len() >= pods::BATCH_PODS_MAX {
+            step.create.clear();
+        }
+        Some(delay)
     }
 
     /// Creates and deletes pods as a step says; returns whether anything was written.

@@ -130,7 +130,8 @@ pub(super) fn own_pod(one: &Examined<'_, '_>, address: &Address) -> Option<Clue>
         return None;
     }
     let host = if address.host == IPV6_LOOPBACK { "localhost" } else { &address.host };
-    let is_alone = one.pod.containers.len() == 1 && one.others().iter().all(|other| other.restart_policy.is_none());
+    let is_alone = one.pod.containers.len() == 1
+        && one.others().iter().all(|other| other.restart_policy.as_deref() != Some("Always"));
     let remedy = "Use the name of the server's Service instead of localhost.";
     let Some(port) = address.port else {
         let clue = Clue::new(format!("it connects to {host}, which is its own pod"), remedy).guess_if(true);

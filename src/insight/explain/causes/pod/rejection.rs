@@ -2,11 +2,19 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use placement::{HostPort, port_conflict};
-use state::Term;
+use state::{Stored, Term};
 
 use crate::causes::containers::Subject;
 use crate::causes::{candidates, holders};
 use crate::finding::{Cause, Finding};
+
+/// Whether a pod holds resources of its node. A pending one without a start time may still be rejected.
+fn is_admitted(pod: &Stored) -> bool {
+    if pod.meta().field("status.phase") == "Pending" {
+        return pod.decode::<Pod>().ok().and_then(|pod| pod.status?.start_time).is_some();
+    }
+    candidates::is_active(pod)
+}
 
 /// `reason` and `message` are those of the pod's status.
 pub(super) fn diagnose(subject: &Subject<'_, '_>, reason: &str, message: &str) -> Finding {
@@ -16,7 +24,7 @@ pub(super) fn diagnose(subject: &Subject<'_, '_>, reason: &str, message: &str) -
     let neighbors = || {
         let node = Some(stored.meta().field("spec.nodeName")).filter(|_| view.may_search_for(&stored.key));
         let all = node.into_iter().flat_map(|node| view.find(Term::node(node)));
-        all.filter(|one| one.key.resource == stored.key.resource && candidates::is_active(one)).collect::<Vec<_>>()
+        all.filter(|one| one.key.resource == stored.key.resource && is_admitted(one)).collect::<Vec<_>>()
     };
     let finding = match (reason, reason.strip_prefix("OutOf")) {
         (_, Some(resource)) => finding.because_of(holders::largest(view, &neighbors(), resource)),

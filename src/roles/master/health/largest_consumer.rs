@@ -1,0 +1,52 @@
+//! Who fills the state, as a master reports it in its status.
+
+use explain::ObjectRef;
+use objects::kind;
+use serde::{Deserialize, Serialize};
+use state::State;
+use store::Shares;
+
+/// The largest [`state::Consumer`] among those that have used up their share or, without any, among all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LargestConsumer {
+    /// The resource of the objects.
+    pub resource: String,
+    /// The namespace of the objects; empty for cluster-scoped ones.
+    pub namespace: String,
+    /// The workload that creates the objects.
+    pub workload: Option<ObjectRef>,
+    /// The number of objects.
+    pub count: u64,
+    /// The size of all objects.
+    pub bytes: u64,
+    /// Whether more objects are refused, because the share is used up.
+    pub stopped: bool,
+}
+
+impl LargestConsumer {
+    /// Finds it in a state that may hold `bytes_max`. Events are left out: they expire by themselves.
+    pub(crate) fn of(state: &State, bytes_max: u64) -> Option<Self> {
+        let shares = Shares::new(state, bytes_max);
+        let (consumer, used) = state
+            .consumers()
+            .filter(|(consumer, _)| consumer.resource.as_str() != "events")
+            .max_by_key(|(consumer, used)| (shares.is_used_by(consumer, *used), used.bytes))?;
+        let workload = state.workload_of(consumer).and_then(|stored| {
+            Some(ObjectRef {
+                kind: kind::by_resource(&stored.key.resource)?.kind.clone(),
+                resource: stored.key.resource.to_string(),
+                namespace: stored.key.namespace.to_string(),
+                name: stored.key.name.to_string(),
+            })
+        });
+        Some(Self {
+            resource: consumer.resource.to_string(),
+            namespace: consumer.namespace.to_string(),
+            workload,
+            count: used.count,
+            bytes: used.bytes,
+            stopped: shares.is_used_by(consumer, used),
+        })
+    }
+}
