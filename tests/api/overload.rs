@@ -1,5 +1,5 @@
-//! A flood of requests on real masters: it gets 429s, while a quiet caller is served, the leader stays, and every node
-//! remains Ready.
+//! Floods of requests on real masters: they get 429s, while a quiet caller is served, the leader stays, every node
+//! remains Ready, and the memory is bounded.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,10 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Call, Client};
-use harness::{Cluster, Shape};
-use http::header::RETRY_AFTER;
+use harness::cgroup::MemoryCgroup;
+use harness::fixture::{self, Access, Admin, Founding, MasterConfig, Process};
+use harness::{Cluster, Shape, Timers};
+use http::header::{ACCEPT_ENCODING, RETRY_AFTER};
 use http::{HeaderName, HeaderValue, Method};
 use serde_json::{Value, json};
+use testkit::require;
 use tokio::task::JoinSet;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -89,4 +92,86 @@ async fn request_flood_gets_429_without_starving_other_clients() {
 
     assert_eq!(cluster.term().expect("a term"), term);
     assert_eq!(readiness(&quiet).await, nodes);
+}
+
+/// Starts a single master in a cgroup.
+async fn start_master(cgroup: &MemoryCgroup, folder: &Path) -> (Process, Access) {
+    let program = Path::new(env!("CARGO_BIN_EXE_barque"));
+    let [api_port, peer_port] = base::ports::for_process().expect("free ports");
+    let config = MasterConfig {
+        name: "small".into(),
+        dir: folder.join("data"),
+        api: format!("127.0.0.1:{api_port}"),
+        peers: format!("127.0.0.1:{peer_port}"),
+        timers: Timers::PRODUCTION,
+        join: None,
+    };
+    let file = folder.join("master.yaml");
+    let log = folder.join("master.log");
+    fixture::write_config(&file, &config.minimal()).expect("a configuration");
+    let process =
+        Process::start(cgroup.command(program).args(["master", "--config"]).arg(file), &log).expect("a master");
+    let founding = Founding {
+        admin: Admin { barque: program.to_owned(), kubeconfig: folder.join("kubeconfig") },
+        apis: vec![config.api],
+        dir: config.dir,
+        log,
+        ready_within: PATIENCE,
+        patience: PATIENCE,
+    };
+    (process, founding.found().await.expect("a ready master"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_master_survives_large_lists_and_stalled_watches_and_serves_another_user() {
+    require!(let Ok(cgroup) = MemoryCgroup::create(400), "root and the memory cgroup controller");
+    let folder = tempfile::tempdir().expect("a folder");
+    let (mut master, access) = start_master(&cgroup, folder.path()).await;
+    let connect = || access.client(|_| true).expect("a client");
+    let quiet = connect();
+    let binding = json!({"metadata": {"name": "quiet"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "User", "name": "quiet"}]});
+    quiet.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await.expect("a binding");
+    for _ in 0..15 {
+        let create = async || Ok(Some(quiet.json(create_as("quiet", CONFIG_MAPS, 900_000)).await?));
+        harness::wait_paced("a large ConfigMap", PATIENCE, create).await.expect("the built-in roles");
+    }
+
+    let mut load = JoinSet::new();
+    for _ in 0..10 {
+        let client = connect();
+        for _ in 0..40 {
+            let client = client.clone();
+            load.spawn(async move {
+                let _unread = client.watch(CONFIG_MAPS, None).await;
+                std::future::pending::<()>().await;
+            });
+        }
+    }
+    let reader = connect();
+    for _ in 0..100 {
+        let reader = reader.clone();
+        load.spawn(async move {
+            let list = Call::get(CONFIG_MAPS).header(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+            // It is served or refused.
+            let _ = reader.request_to(&reader.endpoints().current(), list.deadline(PATIENCE)).await;
+        });
+    }
+
+    let address = quiet.endpoints().current();
+    let overload = harness::wait_paced("refused requests and closed connections", PATIENCE, async || {
+        for call in
+            [create_as("quiet", CONFIG_MAPS, 100), create_as("quiet", &format!("{CONFIG_MAPS}?dryRun=All"), 900_000)]
+        {
+            let answer = quiet.request_to(&address, call).await;
+            assert_eq!(answer.expect("the master answers the quiet user").status, 201);
+        }
+        let metrics = quiet.request(Call::get("/metrics")).await?;
+        let metrics = String::from_utf8_lossy(&metrics.body);
+        let has_counted = |name: &str| metrics.lines().any(|line| line.starts_with(name) && !line.ends_with(" 0"));
+        let counters = ["apiserver_rejected_requests_total", "apiserver_evicted_connections_total"];
+        Ok(counters.into_iter().all(has_counted).then_some(()))
+    });
+    overload.await.expect("an overload");
+    assert_eq!(master.ended().expect("the master's status"), None);
 }

@@ -1,5 +1,6 @@
 //! The parts of an API server that all requests share: the store, access control, limits, other servers.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::{LogLimit, Stopping};
@@ -14,14 +15,16 @@ use crate::access::authorization::Authorizer;
 use crate::access::backlog::Backlog;
 use crate::access::id_tokens::IdTokens;
 use crate::access::limiter::{Limiter, Permit};
+use crate::access::pacer::Pacer;
 use crate::access::rate_limit::{Rate, RateByAddress};
 use crate::access::revocation::Revocations;
 use crate::access::signing_keys::SigningKeys;
 use crate::cluster::Cluster;
 use crate::describe::openapi::custom::{DescribedKinds, DocumentCache};
 use crate::errors;
+use crate::memory::{Account, Budget, Connection};
 use crate::metrics::Metrics;
-use crate::options::{NODES_FACTOR, Options};
+use crate::options::{NODES_FACTOR, Options, RECEIVE_BUFFER_BYTES};
 use crate::outbound::Outbound;
 use crate::outbound::aggregation::Aggregation;
 use crate::verbs::paged_states::PagedStates;
@@ -54,6 +57,12 @@ pub struct Api {
     pub options: Options,
     pub stopping: Stopping,
     pub metrics: Metrics,
+    /// The memory of requests and responses.
+    pub memory: Arc<Budget>,
+    /// The processor time for compressing and indenting large responses, of all callers together.
+    pub encoding_pacer: Arc<Pacer>,
+    /// Limits the large writes that wait for a permit or for memory, whose bodies fill receive buffers meanwhile.
+    waiting_bodies: Limiter,
     /// Limits log lines about connections whose handshake failed.
     pub failed_handshakes: LogLimit,
     /// Limits log lines about requests that were answered with 401 or 403.
@@ -134,13 +143,17 @@ pub enum RequestClass {
 impl Api {
     /// An API server that does not listen yet.
     pub fn new(options: Options, registry: Arc<Registry>, cluster: Arc<dyn Cluster>, stopping: Stopping) -> Arc<Self> {
+        let options = options.within_memory();
         let store = registry.store.clone();
         let outbound = Outbound::new(store.clone(), Arc::clone(&cluster));
         let id_tokens = IdTokens::new(outbound.clone());
         Arc::new(Self {
             aggregation: Aggregation::new(outbound.clone()),
             outbound,
-            paged_states: PagedStates::default(),
+            paged_states: PagedStates::new(store.clone()),
+            memory: Budget::new(options.in_flight_bytes_max - options.waiting_bodies_bytes()),
+            encoding_pacer: Arc::default(),
+            waiting_bodies: Limiter::new(options.waiting_bodies_bytes() / RECEIVE_BUFFER_BYTES as usize),
             quorum_checked: Mutex::new(None),
             backlog: Backlog::new(store.clone(), options.backlog_max),
             documents: DocumentCache::default(),
@@ -199,15 +212,30 @@ impl Api {
             RequestClass::Write => &limits.writes,
             RequestClass::Longrunning => &limits.longrunning,
         };
-        // A user who can create one service account in a namespace can create many: they count as one.
-        let holder = match names::service_account_of_user(&caller.user) {
-            Some((namespace, _)) => &names::service_accounts_of(namespace),
-            None => &caller.user,
-        };
-        limiter.acquire(holder, self.options.queue_wait).await.ok_or_else(|| {
+        limiter.acquire(&holder(caller), self.options.queue_wait).await.ok_or_else(|| {
             self.metrics.refused();
             errors::too_many()
         })
+    }
+
+    /// The memory account for one request of a caller.
+    pub fn account(&self, caller: &Caller, connection: Arc<Connection>) -> Account {
+        self.memory.account(&holder(caller), connection)
+    }
+
+    /// A permit for a large write to wait before its body is read; `None` when the caller has too many.
+    pub fn try_wait_with_body(&self, caller: &Caller) -> Option<Permit> {
+        self.waiting_bodies.try_acquire(&holder(caller))
+    }
+
+    /// Counts a request that gets no memory, and returns its 429.
+    pub fn refuse_for_memory(&self) -> Status {
+        self.metrics.refused();
+        let mut status = errors::too_many();
+        status.message = "this master has no memory left for requests of this user: send fewer large requests at \
+                          once, close unread watches, or try again later"
+            .into();
+        status
     }
 
     /// Limits the creation of pods and workloads.
@@ -243,5 +271,14 @@ impl Api {
     /// 429 when there were too many recently.
     pub fn limit_join(&self) -> Result<(), Status> {
         self.joins.admit()
+    }
+}
+
+/// The name under which a caller is limited. A user who can create one service account in a namespace can create many,
+/// so they count as one.
+fn holder(caller: &Caller) -> Cow<'_, str> {
+    match names::service_account_of_user(&caller.user) {
+        Some((namespace, _)) => names::service_accounts_of(namespace).into(),
+        None => caller.user.as_str().into(),
     }
 }

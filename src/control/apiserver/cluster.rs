@@ -78,6 +78,11 @@ pub trait Cluster: Send + Sync + 'static {
         None
     }
 
+    /// Whether this master has received the cluster's state. Until then it serves no objects and checks no tokens.
+    fn has_state(&self) -> bool {
+        true
+    }
+
     /// Why reads of this master's own copy may be out of date, when it has lost the others.
     fn staleness(&self) -> Option<String>;
 

@@ -1,6 +1,7 @@
 //! The context of a request: its caller, headers, query and deadline, and what is returned besides the result.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -14,13 +15,15 @@ use tokio::time::Instant;
 use crate::access::attributes::{Attributes, Verb};
 use crate::access::audit::AuditContext;
 use crate::access::authorization::{Authorizer, enforce};
-use crate::api::Api;
+use crate::access::limiter::Permit;
+use crate::api::{Api, RequestClass};
 use crate::describe::{object, table};
 use crate::errors;
-use crate::http::body::{self, Incoming};
+use crate::http::body::{self, DECODING_FACTOR, Incoming};
 use crate::http::negotiate::Form;
 use crate::http::query::Query;
 use crate::http::reply::{self, Response};
+use crate::memory::{Account, Reservation};
 use registry::Target;
 use registry::access::Proof;
 
@@ -57,6 +60,8 @@ pub struct RequestContext {
     pub warnings: Mutex<Vec<String>>,
     /// The audit events of the request.
     pub audit: Arc<AuditContext>,
+    /// The account that the memory of the request is charged to.
+    pub memory: Account,
 }
 
 impl RequestContext {
@@ -74,12 +79,60 @@ impl RequestContext {
         if self.caught_up { Ok(self.api.store.current()) } else { self.api.store.fresh(self.store_deadline()).await }
     }
 
+    /// A permit for the request. A caller whose unread responses exceed its share of the memory has to wait as well.
+    ///
+    /// # Errors
+    /// 429.
+    pub async fn acquire(&self, class: RequestClass) -> Result<Permit, Status> {
+        let permit = self.api.acquire(class, &self.caller).await?;
+        // Heartbeats and failover leases must not wait.
+        if !self.memory.fits(0) && self.caller.node().is_none() {
+            self.reserve(0).await?;
+        }
+        Ok(permit)
+    }
+
+    /// Reserves memory, and waits a while for it. The request must hold no state meanwhile.
+    ///
+    /// # Errors
+    /// 429.
+    pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Status> {
+        self.memory.reserve(bytes, self.memory_wait()).await.ok_or_else(|| self.api.refuse_for_memory())
+    }
+
+    fn memory_wait(&self) -> Duration {
+        self.api.options.memory_wait.min(self.deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Reads the body within the memory budget. The returned bytes keep the memory for decoding them reserved, and
+    /// `work_bytes` more. `waiting` is released when the reading begins.
+    ///
+    /// # Errors
+    /// As [`body::read`] and [`Self::reserve`].
+    pub async fn receive(
+        &self,
+        body: Incoming,
+        bytes_max: usize,
+        work_bytes: usize,
+        waiting: Option<Permit>,
+    ) -> Result<Bytes, Status> {
+        let expected = body::declared_length(&body, bytes_max).map_or(bytes_max, |length| length * DECODING_FACTOR);
+        let reservation = self.reserve(expected + work_bytes).await?;
+        drop(waiting);
+        let bytes = body::read(body, bytes_max).await?;
+        let needed = body::decoding_bytes(&bytes) + work_bytes;
+        let exchanged = reservation.exchange(needed, bytes.len(), self.memory_wait()).await;
+        let mut reservation = exchanged.ok_or_else(|| self.api.refuse_for_memory())?;
+        reservation.set_awaits_client(false);
+        Ok(reservation.attach(bytes))
+    }
+
     /// Reads the body, and checks the credential again: a client can delay its body until after a revocation.
     ///
     /// # Errors
-    /// As [`body::read`] and [`Self::confirm_credential`].
+    /// As [`Self::receive`] and [`Self::confirm_credential`].
     pub async fn read_body(&self, body: Incoming, bytes_max: usize) -> Result<Bytes, Status> {
-        let bytes = body::read(body, bytes_max).await?;
+        let bytes = self.receive(body, bytes_max, 0, None).await?;
         self.confirm_credential().await.map(|()| bytes)
     }
 

@@ -15,6 +15,7 @@ mod describe;
 mod errors;
 mod http;
 mod insight;
+mod memory;
 mod metrics;
 mod options;
 mod outbound;

@@ -42,6 +42,10 @@ pub struct Metrics {
     watches: Gauge,
     connections: Gauge,
     refused: Counter<u64, AtomicU64>,
+    evicted: Counter<u64, AtomicU64>,
+    memory_used: Gauge,
+    memory_limit: Gauge,
+    memory_waiting: Gauge,
 }
 
 impl Default for Metrics {
@@ -54,6 +58,10 @@ impl Default for Metrics {
             watches: Gauge::default(),
             connections: Gauge::default(),
             refused: Counter::default(),
+            evicted: Counter::default(),
+            memory_used: Gauge::default(),
+            memory_limit: Gauge::default(),
+            memory_waiting: Gauge::default(),
         };
         metrics.registered()
     }
@@ -72,6 +80,22 @@ impl Metrics {
         registry.register("apiserver_longrunning_requests", "Open watches and streams", self.watches.clone());
         registry.register("apiserver_connections", "Open connections", self.connections.clone());
         registry.register("apiserver_rejected_requests", "Requests rejected due to overload", self.refused.clone());
+        registry.register(
+            "apiserver_evicted_connections",
+            "Stalled connections closed to free memory",
+            self.evicted.clone(),
+        );
+        registry.register("apiserver_inflight_bytes", "Memory reserved by requests", self.memory_used.clone());
+        registry.register(
+            "apiserver_inflight_limit_bytes",
+            "Memory that requests may reserve",
+            self.memory_limit.clone(),
+        );
+        registry.register(
+            "apiserver_memory_waiting_requests",
+            "Requests waiting for memory",
+            self.memory_waiting.clone(),
+        );
         self
     }
 
@@ -86,6 +110,18 @@ impl Metrics {
     /// A request was refused for overload.
     pub fn refused(&self) {
         self.refused.inc();
+    }
+
+    /// A stalled connection was closed.
+    pub fn evicted(&self) {
+        self.evicted.inc();
+    }
+
+    /// Records the state of the memory budget for the next exposition.
+    pub fn set_memory(&self, used_bytes: usize, limit_bytes: usize, waiting_requests: usize) {
+        self.memory_used.set(used_bytes as i64);
+        self.memory_limit.set(limit_bytes as i64);
+        self.memory_waiting.set(waiting_requests as i64);
     }
 
     /// Counts a request for as long as the guard lives.

@@ -12,6 +12,14 @@ use crate::audit;
 /// How many times the limits on connections and watches all agents have together: enough for 5,000 nodes on one master.
 pub(crate) const NODES_FACTOR: usize = 8;
 
+/// Most bytes that hyper buffers for one HTTP/2 response before it stops taking chunks.
+pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
+/// Most unread bytes of one HTTP/2 request body, and about the receive buffer of a new socket.
+pub(crate) const RECEIVE_BUFFER_BYTES: u32 = 128 << 10;
+/// The bytes of [`Options::in_flight_bytes_max`] that allow one more connection, and one more watch or stream.
+const BYTES_PER_CONNECTION: usize = 32 << 10;
+const BYTES_PER_WATCH: usize = 16 << 10;
+
 /// The options of an API server.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -31,8 +39,11 @@ pub struct Options {
     pub writes_max: usize,
     /// The same for watches and streams; agents have several times as many.
     pub longrunning_max: usize,
-    /// Most bytes that requests, responses and their buffers hold together.
+    /// Most bytes that requests, responses and their buffers hold together. A small value also lowers the limits on
+    /// connections and watches.
     pub in_flight_bytes_max: usize,
+    /// How long a request waits for memory before it gets 429: long enough to find and close stalled connections.
+    pub memory_wait: Duration,
     /// How long a read or write waits for a permit before it gets 429.
     pub queue_wait: Duration,
     /// Most pods and workloads that wait for the scheduler or their controller before new ones get 429.
@@ -54,6 +65,20 @@ pub struct Options {
     pub audit: Option<Arc<audit::Log>>,
 }
 
+impl Options {
+    /// The same options with no more connections and watches than the memory allows. Idle ones reserve none.
+    pub(crate) fn within_memory(mut self) -> Self {
+        self.connections_max = self.connections_max.min(self.in_flight_bytes_max / BYTES_PER_CONNECTION);
+        self.longrunning_max = self.longrunning_max.min(self.in_flight_bytes_max / BYTES_PER_WATCH);
+        self
+    }
+
+    /// The memory that is set aside for the receive buffers of large writes that wait for their turn.
+    pub(crate) fn waiting_bodies_bytes(&self) -> usize {
+        self.in_flight_bytes_max / 8
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -66,6 +91,7 @@ impl Default for Options {
             writes_max: 200,
             longrunning_max: 16_384,
             in_flight_bytes_max: 512 << 20,
+            memory_wait: Duration::from_secs(5),
             queue_wait: Duration::from_secs(1),
             backlog_max: 20_000,
             watch_min: Duration::from_secs(30 * 60),

@@ -24,12 +24,14 @@ use crate::api::{Api, RequestClass};
 use crate::barque_api::{self, openid};
 use crate::context::{RequestContext, authorize, authorized_target, for_log};
 use crate::describe::{discovery, openapi};
-use crate::http::body::{self, Incoming};
+use crate::http::body::{self, DECODING_FACTOR, Incoming};
 use crate::http::compression::ResponseEncoding;
+use crate::http::metered;
 use crate::http::negotiate::{self, Form};
 use crate::http::query::Query;
 use crate::http::reply::{self, Response};
 use crate::http::websocket::{self, Framing};
+use crate::memory::{Account, Connection};
 use crate::outbound::aggregation::discovery::add_to_index;
 use crate::outbound::aggregation::request_info::RequestInfo;
 use crate::outbound::aggregation::{Delegate, metrics_api};
@@ -55,7 +57,8 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
     let started = Instant::now();
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let path = uri.path();
-    let mut summary = Summary { user: caller.user.clone(), verb: "other", ..Summary::default() };
+    let connection = request.extensions().get::<Arc<Connection>>().cloned();
+    let mut summary = Summary { user: caller.user.clone(), verb: "other", connection, ..Summary::default() };
     let _inflight = api.metrics.inflight();
     let encoding = ResponseEncoding::of(&request);
     let audit = AuditContext::begin(api.options.audit.clone(), from, &caller, &request);
@@ -83,7 +86,10 @@ pub async fn answer(api: Arc<Api>, from: SocketAddr, caller: Caller, request: Re
     debug!(%user, impersonated, verb, %method, %path, code, ms = elapsed.as_millis() as u64, "answered");
     let request = metrics::Request { verb: summary.verb, resource: summary.resource, code };
     api.metrics.answered(request, elapsed.as_secs_f64());
-    let mut response = encoding.apply(audit.finish(response, Instant::now() + store::DEADLINE).await).await;
+    let memory =
+        summary.memory.unwrap_or_else(|| api.memory.connection_account(summary.connection.unwrap_or_default()));
+    let response = audit.finish(metered::charge(&memory, response), Instant::now() + store::DEADLINE).await;
+    let mut response = encoding.apply(response, &memory, &api.encoding_pacer).await;
     if let Some(epoch) = api.cluster.epoch() {
         response.headers_mut().insert(EPOCH_HEADER, epoch);
     }
@@ -114,6 +120,19 @@ fn check_epoch(api: &Api, headers: &HeaderMap) -> Result<(), Status> {
     Ok(())
 }
 
+/// A master without the state would list nothing and reject valid tokens, so it only reports on itself.
+fn check_has_state(api: &Api, route: Option<&Route>, caller: &Caller) -> Result<(), Status> {
+    let needs_state = match route {
+        Some(Route::Health(_) | Route::Version) => false,
+        Some(Route::Metrics | Route::Barque(BarqueApi::Status)) => caller.is_anonymous(),
+        _ => true,
+    };
+    if needs_state && !api.cluster.has_state() {
+        return Err(Status::unavailable("this master has not received the cluster's state yet: use another master"));
+    }
+    Ok(())
+}
+
 /// What is known of a request once it is dispatched.
 #[derive(Default)]
 struct Summary {
@@ -125,6 +144,10 @@ struct Summary {
     proof: Option<Proof>,
     /// The revision at which that was checked, if a later revocation withholds the response.
     checked: Option<state::Revision>,
+    /// `None` for the requests of a plan.
+    connection: Option<Arc<Connection>>,
+    /// Set once the caller is known.
+    memory: Option<Account>,
 }
 
 async fn dispatch(
@@ -145,6 +168,7 @@ async fn dispatch(
         None => route::parse(route::split_proxied(path).0, &find),
     };
     let mut route = parse(parts.uri.path());
+    check_has_state(&api, route.as_ref().ok(), &caller)?;
     // Other paths read their timeout below.
     let check_timeout = || query.as_ref().map_or(Ok(None), |query| query.duration("timeout"));
     if matches!(route, Ok(Route::Health(_) | Route::Version | Route::Barque(BarqueApi::Join))) {
@@ -196,6 +220,8 @@ async fn dispatch(
             (other, Some(real.user))
         }
     };
+    let memory = api.account(&caller, summary.connection.take().unwrap_or_default());
+    summary.memory = Some(memory.clone());
     if needs_definitions(&route, parts.uri.path(), &parts.method) {
         api.store.fresh(store_deadline).await.map_err(|error| errors::read(error, &crd::resource()))?;
         route = parse(parts.uri.path());
@@ -254,6 +280,7 @@ async fn dispatch(
         is_edit: false,
         warnings: Mutex::default(),
         audit: Arc::clone(audit),
+        memory,
     };
     // Large handlers are boxed: a future is as large as its largest branch, and is copied several times per request.
     match route {
@@ -268,21 +295,21 @@ async fn dispatch(
             within(deadline, Box::pin(barque_api::policies::answer(&context))).await
         }
         Route::Barque(BarqueApi::Plan) if context.method == Method::POST => {
-            let _permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
+            let _permit = context.acquire(RequestClass::Longrunning).await?;
             within(deadline, Box::pin(barque_api::insight::plan(&context, body, boxed_answer))).await
         }
         Route::Barque(BarqueApi::BackupStore) => {
-            let _permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
+            let _permit = context.acquire(RequestClass::Longrunning).await?;
             within(deadline, Box::pin(barque_api::backup_store::answer(&context, body))).await
         }
         Route::Access(which) => {
             let class = if context.method == Method::GET { RequestClass::Read } else { RequestClass::Write };
-            let _permit = api.acquire(class, &context.caller).await?;
+            let _permit = context.acquire(class).await?;
             within(deadline, Box::pin(barque_api::access::answer(&context, which, body))).await
         }
         Route::Barque(which) => {
             let class = if which == BarqueApi::Heartbeat { RequestClass::Heartbeat } else { RequestClass::Read };
-            let _permit = api.acquire(class, &context.caller).await?;
+            let _permit = context.acquire(class).await?;
             within(deadline, Box::pin(barque_api::answer(&context, which, body))).await
         }
         Route::OpenId(which) => {
@@ -291,7 +318,7 @@ async fn dispatch(
         }
         Route::Document => {
             require_read(&context.method)?;
-            let _permit = api.acquire(RequestClass::Read, &context.caller).await?;
+            let _permit = context.acquire(RequestClass::Read).await?;
             within(deadline, Box::pin(document(&context))).await
         }
         Route::Delegated(Delegate::Metrics(version)) => {
@@ -299,14 +326,14 @@ async fn dispatch(
             summary.verb = request.verb;
             summary.resource = format!("*.{}", metrics_api::GROUP);
             within(deadline, context.authorize(&request.attributes())).await?;
-            let permit = api.acquire(RequestClass::Read, &context.caller).await?;
+            let permit = context.acquire(RequestClass::Read).await?;
             within(deadline, Box::pin(resource_metrics::answer(&context, &request, version, permit))).await
         }
         Route::Delegated(Delegate::Server(server)) => {
             let request = RequestInfo::read(&context.method, context.uri.path(), &context.query)?;
             summary.verb = request.verb;
             summary.resource = format!("*.{}", server.group);
-            let permit = api.acquire(RequestClass::Longrunning, &context.caller).await?;
+            let permit = context.acquire(RequestClass::Longrunning).await?;
             Box::pin(aggregated::answer(&context, &request, &server, ClientStream { body, upgrade, permit })).await
         }
         Route::Review(group, plural, namespace) => {
@@ -321,9 +348,9 @@ async fn dispatch(
             // A client that asks for protobuf alone gets JSON, which it decodes by its content type.
             context.form = negotiate::form_without_table(&context.headers)
                 .or_else(|_| negotiate::refuse_conversions_only(&context.headers).map(|()| Form::Object))?;
-            let permit = api.acquire(RequestClass::Read, &context.caller).await?;
+            let permit = context.acquire(RequestClass::Read).await?;
             within(deadline, async {
-                let bytes = body::read(body, options.body_bytes_max).await?;
+                let bytes = context.receive(body, options.body_bytes_max, 0, None).await?;
                 context.audit.record_request(&context.headers, &bytes);
                 let handler = pin!(Box::pin(reviews::answer(&context, group, plural, &namespace, &bytes)));
                 permit.pacer.run(handler, bytes.len() >= LARGE_BODY_BYTES).await
@@ -372,7 +399,12 @@ async fn resource(
         _ if sub == Some(Subresource::Token) => RequestClass::Read,
         _ => RequestClass::Write,
     };
-    let permit = context.api.acquire(class, &context.caller).await?;
+    let waiting = if class == RequestClass::Write && !body::is_small(&body) {
+        Some(context.api.try_wait_with_body(&context.caller).ok_or_else(|| context.api.refuse_for_memory())?)
+    } else {
+        None
+    };
+    let permit = context.acquire(class).await?;
     if sub == Some(Subresource::Proxy) {
         return Box::pin(subresource::proxy::proxy(context, target, ClientStream { body, upgrade, permit })).await;
     }
@@ -388,7 +420,12 @@ async fn resource(
         let bytes = match verb {
             Verb::Get | Verb::List | Verb::Watch => Default::default(),
             _ if streams => Default::default(),
-            _ => context.read_body(body, context.api.options.body_bytes_max).await?,
+            _ => {
+                let work_bytes = stored_bytes(&context.api, target) * DECODING_FACTOR;
+                let bytes = context.receive(body, context.api.options.body_bytes_max, work_bytes, waiting).await?;
+                context.confirm_credential().await?;
+                bytes
+            }
         };
         let (pacer, large) = (Arc::clone(&permit.pacer), bytes.len() >= LARGE_BODY_BYTES);
         let handler = pin!(async {
@@ -398,9 +435,9 @@ async fn resource(
                     Box::pin(subresource::answer(context, target, sub, verb, &bytes, permit, upgrade)).await
                 }
                 (None, Verb::Get) => get::get(context, target).await,
-                (None, Verb::List) => list::list(context, target, permit).await,
+                (None, Verb::List) => Box::pin(list::list(context, target, permit)).await,
                 (None, Verb::Watch) => {
-                    let events = watch::watch(context, target, permit).await?;
+                    let events = Box::pin(watch::watch(context, target, permit)).await?;
                     websocket::upgrade_if_asked(
                         &context.method,
                         &context.headers,
@@ -408,6 +445,7 @@ async fn resource(
                         events,
                         upgrade,
                         Framing::Events,
+                        &context.memory,
                     )
                     .await
                 }
@@ -415,16 +453,24 @@ async fn resource(
                 (None, Verb::Update) => Box::pin(update::update(context, target, &bytes)).await,
                 (None, Verb::Patch) => Box::pin(patch::patch(context, target, &bytes)).await,
                 (None, Verb::Delete) => Box::pin(delete::delete(context, target, &bytes)).await,
-                (None, Verb::DeleteCollection) => Box::pin(delete::collection(context, target, &bytes)).await,
+                (None, Verb::DeleteCollection) => Box::pin(delete::collection(context, target, &bytes, permit)).await,
                 (None, Verb::Options) => Err(errors::method_not_allowed()),
             }
         });
-        pacer.run(handler, large).await
+        pacer.run(handler, large).await.map(|response| metered::charge(&context.memory, response))
     });
     let response = within(deadline, handled).await?;
     context.warn(target.kind.deprecation_warning().map(str::to_owned));
     let warnings = context.warnings.lock().unwrap_or_else(PoisonError::into_inner);
     Ok(reply::warn(response, &warnings))
+}
+
+/// The size of the object that a write changes; 0 if there is none.
+fn stored_bytes(api: &Api, target: &Target) -> usize {
+    if target.name.is_none() {
+        return 0;
+    }
+    api.store.shared().get(&target.key()).map_or(0, |stored| stored.object.bytes().len())
 }
 
 fn verb(method: &Method, target: &Target, query: &Query) -> Result<Verb, Status> {

@@ -32,9 +32,11 @@ use crate::api::Api;
 use crate::barque_api::access::web;
 use crate::cluster::Cluster;
 use crate::http::linger::Lingering;
+use crate::http::socket::Socket;
 use crate::http::unread_body::UnreadBody;
-use crate::http::{body, reply};
-use crate::options::{NODES_FACTOR, Options};
+use crate::http::{body, metered, reply};
+use crate::memory::{self, Connection};
+use crate::options::{NODES_FACTOR, Options, RECEIVE_BUFFER_BYTES, SEND_BUFFER_BYTES};
 use crate::router;
 
 /// Most bytes of a request's headers.
@@ -42,9 +44,9 @@ const HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// Most streams of one HTTP/2 connection; upstream's default. A client-go process has all its watches in one
 /// connection.
 const STREAMS_MAX: u32 = 250;
-/// Most unread bytes of one HTTP/2 request body. The connection's window has room for those of all streams, so that
-/// requests that wait for a permit cannot block the bodies of admitted ones, or heartbeats.
-const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+/// The connection's window has room for the unread bodies of all streams, so that requests that wait for a permit cannot
+/// block the bodies of admitted ones, or heartbeats.
+const CONNECTION_WINDOW_BYTES: u32 = RECEIVE_BUFFER_BYTES * STREAMS_MAX;
 /// How often an HTTP/2 peer gets a ping, and how long it may take to answer.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_DEADLINE: Duration = Duration::from_secs(15);
@@ -84,7 +86,11 @@ pub fn serve(
         let mut background = JoinSet::new();
         let following = Arc::clone(&api);
         background.spawn(async move {
-            tokio::join!(following.revocations.run(), following.authenticator.id_tokens.fetcher.run())
+            tokio::join!(
+                following.revocations.run(),
+                following.authenticator.id_tokens.fetcher.run(),
+                memory::evict_stalled_clients(&following.memory, &following.metrics)
+            )
         });
         while let Some(accepted) = stopping.unless(listener.accept()).await {
             while connections.try_join_next().is_some() {}
@@ -95,13 +101,14 @@ pub fn serve(
                     let (api, tls, watcher) = (Arc::clone(&api), Arc::clone(&tls), graceful.watcher());
                     let limits = Arc::clone(&limits);
                     connections.spawn(async move {
+                        let usage = api.memory.connect();
                         let accepted = tokio::select! {
-                            accepted = handshake(&api, tls, stream, from) => accepted,
+                            accepted = handshake(&api, tls, stream, from, Arc::clone(&usage)) => accepted,
                             _ = displaced => return too_many(&api, from),
                         };
                         let Some((stream, caller)) = accepted else { return };
                         match limits.try_acquire(&caller, from) {
-                            Some(_permit) => connection(api, stream, (from, caller), watcher).await,
+                            Some(_permit) => connection(api, stream, (from, caller), usage, watcher).await,
                             None => too_many(&api, from),
                         }
                     });
@@ -190,9 +197,9 @@ async fn handshake(
     tls: Arc<ServerTls>,
     stream: TcpStream,
     from: SocketAddr,
-) -> Option<(Accepted<TcpStream>, Caller)> {
-    // Small events are sent at once.
-    stream.set_nodelay(true).ok()?;
+    usage: Arc<Connection>,
+) -> Option<(Accepted<Socket>, Caller)> {
+    let stream = Socket::new(stream, Arc::clone(&api.memory), usage).ok()?;
     match identity::handshake::accept(tls, stream).await {
         Ok(accepted) => return Some(accepted),
         Err(error) if error.is_hangup() => debug!(%from, %error, "connection closed during the TLS handshake"),
@@ -203,8 +210,9 @@ async fn handshake(
 
 async fn connection(
     api: Arc<Api>,
-    stream: Accepted<TcpStream>,
+    stream: Accepted<Socket>,
     (from, caller): (SocketAddr, Caller),
+    usage: Arc<Connection>,
     watcher: hyper_util::server::graceful::Watcher,
 ) {
     let certificate = match stream.client_certificate() {
@@ -224,13 +232,15 @@ async fn connection(
         if let Some(certificate) = &certificate {
             request.extensions_mut().insert(Arc::clone(certificate));
         }
+        request.extensions_mut().insert(Arc::clone(&usage));
+        let dashboard_memory = is_dashboard.then(|| api.memory.connection_account(Arc::clone(&usage)));
         let unread = UnreadBody::track(&mut request).map(|unread| (unread, Arc::clone(&has_unread_input)));
         let (api, caller) = (Arc::clone(&api), caller.clone());
         // In a box: HTTP/2 keeps the memory of this future until the response's body ends, for a watch its whole life.
         Box::pin(async move {
-            let mut response = match is_dashboard {
-                true => Box::pin(web::answer(api, from, request)).await,
-                false => answer(api, from, caller, request).await,
+            let mut response = match dashboard_memory {
+                Some(memory) => metered::charge(&memory, Box::pin(web::answer(api, from, request)).await),
+                None => answer(api, from, caller, request).await,
             };
             if let Some((unread, has_unread_input)) = unread {
                 let is_closing = unread.finish(&mut response).await;
@@ -247,8 +257,9 @@ async fn connection(
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_DEADLINE)
         .max_concurrent_streams(STREAMS_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(STREAM_WINDOW_BYTES * STREAMS_MAX)
+        .initial_stream_window_size(RECEIVE_BUFFER_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX);
     let serving = watcher.watch(builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned());
     tokio::select! {

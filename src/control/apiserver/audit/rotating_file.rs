@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The open file, and how many older ones are kept: `audit.log.1` is the newest of them.
@@ -33,6 +33,7 @@ impl RotatingFile {
     /// # Errors
     /// Errors of the system; the next write tries again.
     pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.follow_path()?;
         let length = lines.len() as u64;
         if self.bytes > 0 && self.bytes + length > self.bytes_max {
             self.rotate()?;
@@ -43,6 +44,26 @@ impl RotatingFile {
             return Err(error);
         }
         self.bytes += length;
+        Ok(())
+    }
+
+    /// Opens the path again if another program has deleted, renamed or replaced the file, and notices a truncation.
+    fn follow_path(&mut self) -> io::Result<()> {
+        let open = self.file.metadata()?;
+        if !open.is_file() {
+            return Ok(());
+        }
+        if fs::metadata(&self.path).is_ok_and(|found| found.dev() == open.dev() && found.ino() == open.ino()) {
+            self.bytes = open.len();
+            return Ok(());
+        }
+        let nearest = self.path.ancestors().find_map(|path| fs::metadata(path).ok());
+        if open.nlink() > 0 && nearest.is_some_and(|found| found.dev() != open.dev()) {
+            // The disk was unmounted, and still takes the lines. The file system below it must stay unchanged.
+            return Ok(());
+        }
+        *self = Self::open(self.path.clone(), self.bytes_max, self.files_max)?;
+        tracing::warn!(path = %self.path.display(), "the audit log was deleted, renamed or replaced; opened it again");
         Ok(())
     }
 
@@ -75,6 +96,25 @@ fn append_to(path: &Path) -> io::Result<fs::File> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_reach_the_path_after_another_program_has_removed_or_truncated_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("logs/audit.log");
+        let mut file = RotatingFile::open(path.clone(), 12, 2).unwrap();
+        let changes: [fn(&Path) -> io::Result<()>; 4] = [
+            |path| fs::remove_dir_all(path.parent().unwrap()),
+            |path| fs::remove_file(path),
+            |path| fs::rename(path, path.with_extension("old")).and_then(|()| fs::write(path, "")),
+            |path| fs::write(path, ""),
+        ];
+        for change in changes {
+            change(&path).unwrap();
+            file.write(b"a line\n").unwrap();
+            assert_eq!(fs::read_to_string(&path).unwrap(), "a line\n");
+            assert!(!path.with_extension("log.1").exists());
+        }
+    }
 
     #[test]
     fn full_file_is_rotated_and_old_files_are_limited() {

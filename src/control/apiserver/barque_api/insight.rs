@@ -13,7 +13,7 @@ use super::sandbox::{Handler, Original, Session};
 use crate::access::attributes::{Attributes, Decision};
 use crate::context::RequestContext;
 use crate::errors;
-use crate::http::body::{self, Incoming};
+use crate::http::body::Incoming;
 use crate::http::reply::{self, Response};
 use crate::insight::{InsightRequest, Permission, Topic};
 
@@ -38,7 +38,7 @@ pub async fn question(
     body: Incoming,
     topic: fn(Vec<u8>) -> Topic,
 ) -> Result<Response, Status> {
-    let body = body::read(body, BYTES_MAX).await?;
+    let body = context.receive(body, BYTES_MAX, 0, None).await?;
     // The path alone would not tell an auditor whose deleted Secrets were read.
     let subject = objects::json::parse(&body).unwrap_or_default();
     for field in ["object", "namespace"] {
@@ -58,7 +58,8 @@ pub async fn question(
 pub async fn plan(context: &RequestContext, body: Incoming, handler: Handler) -> Result<Response, Status> {
     // Before the body is read, so that waiting requests hold no memory.
     let permit = PLANNING.acquire().await.map_err(Status::internal)?;
-    let body = tokio::time::timeout(PLAN_READ_DEADLINE, body::read(body, PLAN_BYTES_MAX)).await;
+    let receiving = context.receive(body, PLAN_BYTES_MAX, 0, None);
+    let body = tokio::time::timeout(PLAN_READ_DEADLINE, receiving).await;
     let body = body.map_err(|_| Status::timeout("the manifests did not arrive in time"))??;
     let original = Original(Session { api: Arc::clone(&context.api), caller: context.caller.clone(), handler });
     let topic = Topic::Plan(body.to_vec(), Box::new(original));
@@ -96,6 +97,10 @@ async fn answer(
     topic: Topic,
     permit: SemaphorePermit<'static>,
 ) -> Result<String, Status> {
+    // The caller's earlier answers may have piled up while this request waited for its turn.
+    if !context.memory.fits(0) {
+        return Err(context.api.refuse_for_memory());
+    }
     let (api, caller) = (Arc::clone(&context.api), context.caller.clone());
     let allows = move |Permission { verb, resource, subresource, namespace, name }: Permission<'_>| {
         // As for requests: a role in a namespace can cover the namespace itself.

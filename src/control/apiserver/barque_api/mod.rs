@@ -85,6 +85,8 @@ pub fn version() -> Response {
 
 /// Answers `/metrics`.
 pub fn metrics(context: &RequestContext) -> Response {
+    let memory = &context.api.memory;
+    context.api.metrics.set_memory(memory.used(), memory.limit(), memory.waiting());
     let audited = context.api.options.audit.as_ref().map(|log| log.exposition()).unwrap_or_default();
     let text = context.api.metrics.exposition(&(context.api.cluster.extra_metrics() + &audited));
     reply::of(200, metrics::CONTENT_TYPE, text)

@@ -72,7 +72,7 @@ pub fn columns(kind: &Kind) -> Vec<Value> {
 
 /// A table of rows; without its columns where an earlier one of the same watch had them.
 pub fn table(kind: &Kind, version: &str, metadata: Value, rows: Vec<Value>, with_columns: bool) -> Value {
-    let definitions = if with_columns { columns(kind) } else { Vec::new() };
+    let definitions = with_columns.then(|| columns(kind));
     json!({
         "kind": "Table", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata,
         "columnDefinitions": definitions, "rows": rows,

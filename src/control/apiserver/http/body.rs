@@ -5,6 +5,7 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Body as _;
 use objects::canonical::{self, Warning};
 use objects::{Kind, Status, protobuf};
 use serde_json::Value;
@@ -13,6 +14,15 @@ use super::yaml;
 
 /// A request's body.
 pub type Incoming = UnsyncBoxBody<Bytes, std::io::Error>;
+
+/// The memory for handling an object that consists mostly of text, as a multiple of its size: the body, the decoded
+/// value and its copies, the stored form, the log entry and the response.
+pub const DECODING_FACTOR: usize = 8;
+/// The memory of a decoded member or element, and of a decoded map, each with one copy.
+const MEMBER_BYTES: usize = 128;
+const MAP_BYTES: usize = 1024;
+/// The size above which a body can take significant memory.
+const SMALL_BYTES: usize = 32 << 10;
 
 /// The encoding of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +47,33 @@ pub async fn read(body: Incoming, max: usize) -> Result<Bytes, Status> {
         }
         Err(_) => Err(Status::bad_request("the request body ended early")),
     }
+}
+
+/// The length that a request declares for its body, but at most `max`.
+pub fn declared_length(body: &Incoming, max: usize) -> Option<usize> {
+    body.size_hint().exact().map(|length| length.min(max as u64) as usize)
+}
+
+/// Whether a body is known to be small.
+pub fn is_small(body: &Incoming) -> bool {
+    body.size_hint().exact().is_some_and(|length| length <= SMALL_BYTES as u64)
+}
+
+/// An estimate of the memory for handling a body. Many small values take far more than their text.
+pub fn decoding_bytes(bytes: &[u8]) -> usize {
+    let of_text = bytes.len() * DECODING_FACTOR;
+    if bytes.len() <= SMALL_BYTES {
+        return of_text;
+    }
+    let mut of_values = 0;
+    for byte in bytes {
+        match byte {
+            b',' | b'\n' => of_values += MEMBER_BYTES,
+            b'{' => of_values += MAP_BYTES,
+            _ => {}
+        }
+    }
+    of_text.max(of_values)
 }
 
 /// The media type of the body, without parameters and in lower case; empty when none is given.

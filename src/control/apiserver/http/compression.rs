@@ -1,11 +1,14 @@
 //! Indentation and compression of JSON responses: indented for people, gzip for large ones.
 //!
 //! Upstream: `isPrettyPrint` in apimachinery's negotiation, and `responsewriters/writers.go`. Watches and the responses
-//! of other servers (proxied pods, aggregated servers) are sent unchanged.
+//! of other servers (proxied pods, aggregated servers) are sent unchanged. A caller that has used up its share of the
+//! memory gets no compression.
 
 use std::io::{self, Write};
+use std::pin::pin;
+use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::stream;
@@ -16,11 +19,15 @@ use hyper::body::{Body as _, Frame};
 
 use super::query::Query;
 use super::reply::{self, Body, Formattable, Response};
+use crate::access::pacer::Pacer;
+use crate::memory::{Account, Reservation};
 
 /// Least bytes of a response that is compressed; upstream's.
 const COMPRESSED_FROM: usize = 128 * 1024;
-/// How many bytes are compressed at once; other requests wait meanwhile.
-const COMPRESSED_AT_ONCE: usize = 64 * 1024;
+/// How many bytes are indented and compressed at once; other requests wait meanwhile.
+const PIECE_BYTES: usize = 64 * 1024;
+/// The memory of a compressor: its window, its hash tables and its buffers.
+const COMPRESSOR_BYTES: usize = 512 * 1024;
 /// Programs with which people read responses themselves.
 const FOR_PEOPLE: [&str; 3] = ["curl", "Wget", "Mozilla/5.0"];
 
@@ -39,19 +46,19 @@ impl ResponseEncoding {
     }
 
     /// Indents and compresses a response accordingly, if it is marked as [`Formattable`].
-    pub async fn apply(self, mut response: Response) -> Response {
+    pub async fn apply(self, mut response: Response, memory: &Account, pacer: &Arc<Pacer>) -> Response {
         let formattable = response.extensions_mut().remove::<Formattable>().is_some();
         let small = response.body().size_hint().exact().is_some_and(|bytes| bytes < COMPRESSED_FROM as u64);
         if !formattable || !self.indented && (small || !self.gzip) {
             return response;
         }
-        let (mut parts, mut body) = response.into_parts();
-        let mut indenter = self.indented.then(Indenter::default);
+        let (mut parts, body) = response.into_parts();
+        let mut source = Source { body, unread: Bytes::new(), indenter: self.indented.then(Indenter::default) };
         // Whether it is compressed stands in the headers, so the size has to be known before the body is sent.
         let mut begun = BytesMut::new();
         let mut ended = false;
         while !ended && begun.len() < COMPRESSED_FROM {
-            match next(&mut body, &mut indenter).await {
+            match source.next().await {
                 Some(Ok(bytes)) => begun.put(bytes),
                 // The client has to see that the response breaks off.
                 Some(Err(error)) => {
@@ -62,17 +69,18 @@ impl ResponseEncoding {
             }
         }
         parts.headers.remove(CONTENT_LENGTH);
-        let begun = begun.freeze();
-        let body = match (self.gzip && begun.len() >= COMPRESSED_FROM, ended) {
-            (false, true) => reply::full(begun),
-            (false, false) => rest(begun, body, indenter),
-            (true, _) => {
-                parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-                parts.headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
-                compressed(begun, body, indenter)
-            }
-        };
-        Response::from_parts(parts, body)
+        let begun = memory.charge(begun.len()).attach(begun.freeze());
+        if ended {
+            return Response::from_parts(parts, reply::full(begun));
+        }
+        let reservation = if self.gzip { memory.try_reserve(COMPRESSOR_BYTES) } else { None };
+        if reservation.is_some() {
+            parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+            parts.headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
+        }
+        let compressor = reservation.map(|reserved| (GzEncoder::new(Vec::new(), Compression::fast()), reserved));
+        let encoder = Encoder { begun: Some(begun), source, compressor, has_ended: false, memory: memory.clone() };
+        Response::from_parts(parts, encoder.into_body(Arc::clone(pacer)))
     }
 }
 
@@ -97,68 +105,71 @@ fn takes_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// The next bytes of a body, indented where that was asked for.
-async fn next(body: &mut Body, indenter: &mut Option<Indenter>) -> Option<io::Result<Bytes>> {
-    loop {
-        match body.frame().await? {
-            Err(error) => return Some(Err(error)),
-            Ok(frame) => {
+/// A body that is read in small pieces, indented where that was asked for.
+struct Source {
+    body: Body,
+    /// The rest of the body's current chunk.
+    unread: Bytes,
+    indenter: Option<Indenter>,
+}
+
+impl Source {
+    async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        while self.unread.is_empty() {
+            // An empty slice can still keep its chunk in memory.
+            self.unread = Bytes::new();
+            match self.body.frame().await? {
                 // Responses of this server have no trailers.
-                let Ok(bytes) = frame.into_data() else { continue };
-                return Some(Ok(match indenter {
-                    Some(indenter) => indenter.indent(&bytes),
-                    None => bytes,
-                }));
+                Ok(frame) => self.unread = frame.into_data().unwrap_or_default(),
+                Err(error) => return Some(Err(error)),
             }
         }
+        Some(Ok(match &mut self.indenter {
+            Some(indenter) => indenter.indent(&mut self.unread),
+            None => self.unread.split_to(self.unread.len().min(PIECE_BYTES)),
+        }))
     }
 }
 
-/// The bytes that were read already, and the rest of the body.
-fn rest(begun: Bytes, body: Body, indenter: Option<Indenter>) -> Body {
-    let frames = stream::unfold((Some(begun), body, indenter), |(begun, mut body, mut indenter)| async move {
-        let bytes = match begun {
-            Some(begun) => Ok(begun),
-            None => next(&mut body, &mut indenter).await?,
-        };
-        Some((bytes.map(Frame::data), (None, body, indenter)))
-    });
-    StreamBody::new(frames).boxed_unsync()
+/// A large response that is encoded while the client reads.
+struct Encoder {
+    /// The bytes that were read to learn whether the response is large.
+    begun: Option<Bytes>,
+    source: Source,
+    compressor: Option<(GzEncoder<Vec<u8>>, Reservation)>,
+    has_ended: bool,
+    memory: Account,
 }
 
-/// The same, compressed at the fastest level.
-fn compressed(begun: Bytes, body: Body, indenter: Option<Indenter>) -> Body {
-    let encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    let state = (Some(encoder), Some(begun), body, indenter);
-    let frames = stream::unfold(state, |(encoder, mut begun, mut body, mut indenter)| async move {
-        let mut encoder = encoder?;
-        loop {
-            let piece = match begun.take() {
-                Some(begun) => Some(Ok(begun)),
-                None => next(&mut body, &mut indenter).await,
-            };
-            let written = match piece {
-                Some(Ok(mut bytes)) => {
-                    let now = bytes.split_to(bytes.len().min(COMPRESSED_AT_ONCE));
-                    begun = Some(bytes).filter(|rest| !rest.is_empty());
-                    encoder.write_all(&now)
+impl Encoder {
+    fn into_body(self, pacer: Arc<Pacer>) -> Body {
+        let frames = stream::try_unfold((self, pacer), |(mut encoder, pacer)| async move {
+            while !encoder.has_ended {
+                let bytes = pacer.run_stream(pin!(encoder.encode_piece())).await?;
+                if !bytes.is_empty() {
+                    let bytes = encoder.memory.charge(bytes.len()).attach(bytes);
+                    return Ok(Some((Frame::data(bytes), (encoder, pacer))));
                 }
-                Some(Err(error)) => Err(error),
-                None => {
-                    let last = encoder.finish().map(|bytes| Frame::data(Bytes::from(bytes)));
-                    return Some((last, (None, None, body, indenter)));
-                }
-            };
-            if let Err(error) = written {
-                return Some((Err(error), (None, None, body, indenter)));
             }
-            if !encoder.get_ref().is_empty() {
-                let bytes = std::mem::take(encoder.get_mut());
-                return Some((Ok(Frame::data(bytes.into())), (Some(encoder), begun, body, indenter)));
-            }
+            Ok::<_, io::Error>(None)
+        });
+        StreamBody::new(frames).boxed_unsync()
+    }
+
+    /// The output for the next piece, which may be empty.
+    async fn encode_piece(&mut self) -> io::Result<Bytes> {
+        let piece = match self.begun.take() {
+            Some(begun) => Some(begun),
+            None => self.source.next().await.transpose()?,
+        };
+        self.has_ended = piece.is_none();
+        let Some((compressor, _)) = &mut self.compressor else { return Ok(piece.unwrap_or_default()) };
+        match piece {
+            Some(piece) => compressor.write_all(&piece)?,
+            None => compressor.try_finish()?,
         }
-    });
-    StreamBody::new(frames).boxed_unsync()
+        Ok(std::mem::take(compressor.get_mut()).into())
+    }
 }
 
 /// Indents compact JSON piece by piece, by two spaces a level.
@@ -173,9 +184,15 @@ struct Indenter {
 }
 
 impl Indenter {
-    fn indent(&mut self, bytes: &[u8]) -> Bytes {
-        let mut out = BytesMut::with_capacity(bytes.len() * 2);
-        for &byte in bytes {
+    /// Takes bytes from `unread` until a piece is full. Deeply nested values grow to many times their size.
+    fn indent(&mut self, unread: &mut Bytes) -> Bytes {
+        let mut out = BytesMut::with_capacity(PIECE_BYTES.min(unread.len() * 2));
+        let mut taken = 0;
+        for &byte in unread.iter() {
+            if out.len() >= PIECE_BYTES {
+                break;
+            }
+            taken += 1;
             if self.in_text {
                 out.put_u8(byte);
                 match byte {
@@ -210,6 +227,7 @@ impl Indenter {
                 _ => {}
             }
         }
+        unread.advance(taken);
         out.freeze()
     }
 
@@ -231,6 +249,17 @@ mod tests {
         builder.body(()).unwrap()
     }
 
+    fn account() -> Account {
+        crate::memory::Budget::new(64 << 20).account("user", Arc::default())
+    }
+
+    #[test]
+    fn deeply_nested_json_is_indented_in_bounded_pieces() {
+        let mut unread = Bytes::from("[".repeat(100) + &"0,".repeat(20_000));
+        assert!(Indenter::default().indent(&mut unread).len() < PIECE_BYTES + 1024);
+        assert!(!unread.is_empty());
+    }
+
     fn object() -> Value {
         json!({"a": [], "b": {}, "c": [1, {"d": "x, y: {\\\"}"}], "e": null, "text": "a\\", "z": "ü"})
     }
@@ -241,7 +270,7 @@ mod tests {
         for at in 0..=compact.len() {
             let mut indenter = Indenter::default();
             let (head, tail) = compact.as_bytes().split_at(at);
-            let found = [indenter.indent(head), indenter.indent(tail)].concat();
+            let found = [head, tail].map(|part| indenter.indent(&mut Bytes::copy_from_slice(part))).concat();
             assert_eq!(String::from_utf8(found).unwrap(), wanted, "cut at {at}");
         }
     }
@@ -274,7 +303,7 @@ mod tests {
         let mut response = reply::json(200, Bytes::new());
         let frames = pieces.into_iter().map(|piece| Ok(Frame::data(Bytes::from(piece))));
         *response.body_mut() = StreamBody::new(stream::iter(frames)).boxed_unsync();
-        let response = wanted.apply(response).await;
+        let response = wanted.apply(response, &account(), &Arc::default()).await;
         let encoding = response.headers().get(CONTENT_ENCODING).map(|value| value.to_str().unwrap().to_owned());
         (encoding, response.into_body().collect().await.unwrap().to_bytes().to_vec())
     }
@@ -298,7 +327,7 @@ mod tests {
         let body = json!({"a": "x".repeat(COMPRESSED_FROM)}).to_string();
         let mut response = reply::json(200, body.clone());
         response.extensions_mut().remove::<Formattable>();
-        let response = wanted.apply(response).await;
+        let response = wanted.apply(response, &account(), &Arc::default()).await;
         assert!(!response.headers().contains_key(CONTENT_ENCODING));
         let bytes = response.into_body().collect().await.unwrap().to_bytes();
         assert!(bytes == body, "the body was changed");

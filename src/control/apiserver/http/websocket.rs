@@ -19,6 +19,7 @@ use objects::Status;
 use spdy::upgrade::{self, RequestedUpgrade};
 
 use super::reply::{self, Body, Response};
+use crate::memory::Account;
 
 /// How often a client gets a ping; after three without an answer the connection is closed.
 const PING_EVERY: Duration = Duration::from_secs(20);
@@ -28,6 +29,8 @@ const SEND_DEADLINE: Duration = Duration::from_secs(60);
 const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// Largest message from a client; what it sends has no meaning.
 const MESSAGE_BYTES_MAX: usize = 4096;
+/// The size of a chunk from which the buffers of a socket count against the memory budget.
+const LARGE_CHUNK_BYTES: usize = 16 << 10;
 
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
@@ -53,6 +56,7 @@ pub async fn upgrade_if_asked(
     response: Response,
     upgrade: OnUpgrade,
     framing: Framing,
+    memory: &Account,
 ) -> Result<Response, Status> {
     let RequestedUpgrade::WebSocket(offered) = upgrade::requested_upgrade(headers) else { return Ok(response) };
     let protocol = protocol(&offered, framing)?;
@@ -68,6 +72,8 @@ pub async fn upgrade_if_asked(
         socket = socket.protocols([protocol]);
     }
     let (body, end) = (response.into_body(), end());
+    let body = charge_buffers(body, memory);
+    let socket = socket.read_buffer_size(MESSAGE_BYTES_MAX);
     let answer = socket.max_message_size(MESSAGE_BYTES_MAX).on_upgrade(move |socket| async move {
         tokio::select! {
             () = end => {}
@@ -75,6 +81,19 @@ pub async fn upgrade_if_asked(
         }
     });
     Ok(Response::from_parts(answer.into_parts().0, reply::full(Bytes::new())))
+}
+
+/// Charges the two buffers that chunks are copied into. They keep the size of the largest chunk until the socket closes.
+fn charge_buffers(body: Body, memory: &Account) -> Body {
+    let mut buffers = memory.charge(0);
+    let charged = body.map_frame(move |frame| {
+        let bytes = frame.data_ref().map_or(0, Bytes::len);
+        if bytes >= LARGE_CHUNK_BYTES {
+            buffers.resize(buffers.bytes().max(2 * bytes));
+        }
+        frame
+    });
+    charged.boxed_unsync()
 }
 
 /// The subprotocol to speak; `None` where the client offers none.

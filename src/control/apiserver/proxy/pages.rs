@@ -11,21 +11,19 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Frame;
 use objects::Status;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::links::Links;
 use crate::http::body::media_type;
 use crate::http::reply::{self, Response};
+use crate::memory::{Account, Reservation};
 
 /// Largest page that is rewritten, compressed or not; a larger one is passed on unchanged.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// How long the end of a page is waited for; after that it is streamed unchanged.
 const PAGE_DEADLINE: Duration = Duration::from_secs(30);
-
-/// The bytes that all buffered pages may have together. A page that does not fit is passed on unchanged.
-static MEMORY: Semaphore = Semaphore::const_new(16 * PAGE_BYTES_MAX);
 
 /// Limits the pages that are rewritten at a time: a few compressed kilobytes can take a core and tens of megabytes.
 static REWRITING: Semaphore = Semaphore::const_new(2);
@@ -37,15 +35,12 @@ pub fn has_links(response: &Response) -> bool {
     response.headers().contains_key(LOCATION) || is_whole && media_type(response.headers()) == "text/html"
 }
 
-/// Rewrites the links of a response that [has some](has_links).
+/// Rewrites the links of a response that [has some](has_links). A page for which there is no memory is passed on
+/// unchanged.
 ///
 /// # Errors
 /// 503 when the server breaks off in a page.
-pub async fn rewrite(response: Response, links: Links) -> Result<Response, Status> {
-    rewrite_within(&MEMORY, response, links).await
-}
-
-async fn rewrite_within(memory: &'static Semaphore, response: Response, links: Links) -> Result<Response, Status> {
+pub async fn rewrite(memory: &Account, response: Response, links: Links) -> Result<Response, Status> {
     let (mut parts, mut body) = response.into_parts();
     if let Some(location) = parts.headers.get(LOCATION) {
         let rewritten = std::str::from_utf8(location.as_bytes()).ok().and_then(|location| links.rewrite_url(location));
@@ -67,11 +62,12 @@ async fn rewrite_within(memory: &'static Semaphore, response: Response, links: L
             }
             let Ok(Ok(turn)) = timeout_at(deadline, REWRITING.acquire()).await else { break };
             let encoding = parts.headers.get(CONTENT_ENCODING).map(|name| name.as_bytes().to_ascii_lowercase());
+            let memory = memory.clone();
             let rewriting = move || {
                 let _turn = turn;
                 let rewritten = rewrite_encoded(&page.bytes, &encoding.unwrap_or_default(), &links);
                 let Some(mut rewritten) = rewritten.map(|bytes| Page { bytes, reserved: None }) else { return page };
-                if rewritten.reserve(memory) { rewritten } else { page }
+                if rewritten.reserve(&memory) { rewritten } else { page }
             };
             let page = base::spawn_blocking(rewriting).await.map_err(Status::internal)?;
             parts.headers.remove(CONTENT_LENGTH);
@@ -86,19 +82,19 @@ async fn rewrite_within(memory: &'static Semaphore, response: Response, links: L
     Ok(Response::from_parts(parts, StreamBody::new(frames).boxed_unsync()))
 }
 
-/// A buffered page. It counts against the memory for pages until it has been sent.
+/// A buffered page. It counts against the memory budget until it has been sent.
 struct Page {
     bytes: Vec<u8>,
-    reserved: Option<SemaphorePermit<'static>>,
+    reserved: Option<Reservation>,
 }
 
 impl Page {
     /// Reserves memory for the bytes that have none yet; false if not enough is left.
-    fn reserve(&mut self, memory: &'static Semaphore) -> bool {
-        let missing = self.bytes.len() - self.reserved.as_ref().map_or(0, SemaphorePermit::num_permits);
-        let Ok(Ok(more)) = u32::try_from(missing).map(|bytes| memory.try_acquire_many(bytes)) else { return false };
+    fn reserve(&mut self, memory: &Account) -> bool {
+        let missing = self.bytes.len() - self.reserved.as_ref().map_or(0, Reservation::bytes);
+        let Some(more) = memory.try_reserve_optional(missing) else { return false };
         match &mut self.reserved {
-            Some(reserved) => reserved.merge(more),
+            Some(reserved) => reserved.resize(self.bytes.len()),
             None => self.reserved = Some(more),
         }
         true
@@ -143,7 +139,11 @@ mod tests {
     async fn rewritten(encoding: &'static str, page: Vec<u8>) -> Vec<u8> {
         let mut response = reply::of(200, "text/html", page);
         response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static(encoding));
-        content(rewrite(response, links()).await.unwrap()).await
+        content(rewrite(&account(512 << 20), response, links()).await.unwrap()).await
+    }
+
+    fn account(budget: usize) -> Account {
+        crate::memory::Budget::new(budget).account("user", std::sync::Arc::default())
     }
 
     fn links() -> Links {
@@ -157,8 +157,8 @@ mod tests {
     #[tokio::test]
     async fn html_is_not_rewritten_while_unsent_pages_exhaust_the_memory_budget() {
         // Enough for one page and its rewritten form.
-        static SMALL: Semaphore = Semaphore::const_new(2 * PAGE.len() + 2);
-        let respond = async || rewrite_within(&SMALL, reply::of(200, "text/html", PAGE), links()).await.unwrap();
+        let memory = account(10 * PAGE.len());
+        let respond = async || rewrite(&memory, reply::of(200, "text/html", PAGE), links()).await.unwrap();
         for _ in 0..2 {
             let (first, second, third) = (respond().await, respond().await, respond().await);
             assert_eq!(content(first).await, br#"<a href="/p/a">"#);
@@ -171,7 +171,7 @@ mod tests {
     async fn a_truncated_page_keeps_its_declared_length() {
         let mut response = reply::of(200, "text/html", PAGE);
         response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("100"));
-        let response = rewrite(response, links()).await.unwrap();
+        let response = rewrite(&account(512 << 20), response, links()).await.unwrap();
         assert_eq!(response.headers()[CONTENT_LENGTH], "100");
         assert_eq!(content(response).await, PAGE);
     }

@@ -23,11 +23,15 @@ use crate::describe::table::Include;
 use crate::errors;
 use crate::http::negotiate;
 use crate::http::reply::{self, Response};
+use crate::memory::Reservation;
 use crate::outbound::aggregation::metrics_api::GROUP;
 use crate::outbound::aggregation::request_info::{RequestInfo, RequestTarget};
 use crate::verbs::revision::{self, Consistency};
 use crate::verbs::selection::Selection;
 use item::{Item, Presentation};
+
+/// The memory of a list: a few rendered batches, and the references to its objects.
+const LIST_BYTES: usize = 1 << 20;
 
 /// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +74,9 @@ pub async fn answer(
         now: base::clock::now(),
     };
     let (store, presentation) = (context.api.store.clone(), Arc::new(presentation));
-    let reader = Reader { store, subject, presentation, permit, deadline: context.deadline };
+    let mut memory = context.reserve(if target.name.is_none() { LIST_BYTES } else { 0 }).await?;
+    memory.set_awaits_client(false);
+    let reader = Reader { store, subject, presentation, permit, _memory: memory, deadline: context.deadline };
     let selection = Selection::parse(&target, &context.query)?;
     let state = revision::state(context, Consistency::Latest, &target.kind.resource()).await?;
     let Some(name) = &target.name else {
@@ -145,6 +151,7 @@ struct Reader {
     subject: Subject,
     presentation: Arc<Presentation>,
     permit: Permit,
+    _memory: Reservation,
     deadline: Instant,
 }
 

@@ -109,6 +109,12 @@ async fn second_machine_with_the_same_name_cannot_take_over_the_node() {
     world.agent("PATCH", &status, &said("d", "127.0.0.11", "True")).await.expect(200);
     world.patch(&status, "merge-patch", &said("c", "10.0.0.3", "Unknown")).await.expect(200);
     world.agent("PATCH", &status, &said("b", "10.0.0.2", "True")).await.expect(200);
+    // The machine with the senior claim takes the Node back at once.
+    let claims = json!({"agents": [{"id": "x", "location": {"hardware": "", "dir": "/d", "address": "10.0.0.3"}}]});
+    let claimed = json!({"metadata": {"annotations": {objects::node_claims::CLAIMS: claims.to_string()}}});
+    world.agent("PATCH", OWN, &claimed).await.expect(200);
+    world.agent("PATCH", &status, &said("c", "10.0.0.3", "True")).await.expect(200);
+    world.agent("PATCH", &status, &said("b", "10.0.0.2", "True")).await.expect(403);
     // Until it has the Node, its heartbeats do not speak over those of the machine that has it.
     let beat = |uid: &str| json!({"node": "n1", "uid": uid});
     world.agent("POST", "/barque/v1/heartbeat", &beat("u")).await.expect(200);

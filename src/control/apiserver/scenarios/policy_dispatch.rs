@@ -129,3 +129,14 @@ async fn mutating_policies_change_bindings_and_evictions_and_refuse_streams() {
     let metadata = &world.get(path).await.expect(200)["metadata"];
     assert_eq!((&metadata["annotations"]["node"], &metadata["deletionGracePeriodSeconds"]), (&json!("n1"), &json!(77)));
 }
+
+#[tokio::test]
+async fn resource_version_of_a_new_object_is_checked_after_validation_and_policies() {
+    let world = World::new().await;
+    let validation = json!({"expression": "object.metadata.name != 'copy'", "message": "reserved"});
+    world.forbid("p", matching("v1", "configmaps"), validation).await;
+    for (name, code, words) in [("copy", 422, "reserved"), ("A", 422, "RFC 1123"), ("a", 400, "resourceVersion")] {
+        let body = json!({"metadata": {"name": name, "resourceVersion": "7"}});
+        assert_refused(&world.post("/api/v1/namespaces/d/configmaps", &body).await, code, words);
+    }
+}

@@ -154,13 +154,10 @@ async fn a_watch_of_tables_names_its_columns_once() {
     let mut lines = Lines::of(world.open(admin(), "GET", &format!("{CM}?watch=1"), &accept, b"").await);
     let first = lines.next().await.unwrap();
     assert_eq!((&first["object"]["kind"], &first["object"]["rows"][0]["cells"][0]), (&json!("Table"), &json!("a")));
-    assert_ne!(first["object"]["columnDefinitions"].as_array().map(Vec::len), Some(0));
+    assert_eq!(first["object"]["columnDefinitions"][0]["name"], "Name");
     world.delete(&format!("{CM}/a")).await.expect(200);
     let second = lines.next().await.unwrap();
-    assert_eq!(
-        (&second["type"], second["object"]["columnDefinitions"].as_array().map(Vec::len)),
-        (&json!("DELETED"), Some(0))
-    );
+    assert_eq!((&second["type"], second["object"].get("columnDefinitions")), (&json!("DELETED"), Some(&Value::Null)));
 }
 
 #[tokio::test]

@@ -19,7 +19,10 @@ const MESSAGE: &str = "k8s.io.api.policy.v1.Eviction";
 /// a disruption budget or a replicated volume does not allow it now, 500 when several budgets select the pod.
 pub async fn evict(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
     let dry_run = write_options::dry_run(&context.query, "CreateOptions")?;
-    let mut review = body::of_kind(&context.headers, bytes, MESSAGE, "policy/v1", "Eviction")?;
+    let decode = |version: &str| body::of_kind(&context.headers, bytes, MESSAGE, version, "Eviction");
+    // Upstream also takes the beta version, which has the same fields.
+    let mut review = decode("policy/v1").or_else(|error| decode("policy/v1beta1").map_err(|_| error))?;
+    review["apiVersion"] = json!("policy/v1");
     let name = target.name.as_deref().unwrap_or("");
     let given = review["metadata"]["name"].as_str().unwrap_or("");
     if !given.is_empty() && given != name {

@@ -141,6 +141,7 @@ pub async fn answer(
                 output,
                 upgrade,
                 Framing::Bytes,
+                &context.memory,
             )
             .await
         }

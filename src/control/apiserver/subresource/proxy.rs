@@ -69,7 +69,7 @@ pub async fn proxy(context: &RequestContext, target: &Target, stream: ClientStre
     if !pages::has_links(&response) {
         return Ok(response);
     }
-    pages::rewrite(response, links(context, prefix, host, &endpoints)).await
+    pages::rewrite(&context.memory, response, links(context, prefix, host, &endpoints)).await
 }
 
 /// Where the links of a response have to lead. The server knows itself as `host`, or by the address of its pod.

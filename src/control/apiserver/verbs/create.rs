@@ -20,19 +20,29 @@ pub async fn create(context: &RequestContext, target: &Target, bytes: &[u8]) -> 
     let options = write_options::parse(context, "CreateOptions")?;
     let (value, warnings) = body::object(&target.kind, &context.headers, bytes)?;
     let warnings = options.check(&target.kind, &warnings)?;
-    // Upstream checks this in its storage, which a dry run does not reach.
-    if registry::revision_in(&value)?.is_some() && !options.dry_run {
-        return Err(Status::bad_request("resourceVersion should not be set on objects to be created"));
-    }
-    Ok(reply::warn(create_and_reply(context, target, &options, value, true).await?, &warnings))
+    Ok(reply::warn(store_and_reply(context, target, &options, value, true).await?, &warnings))
 }
 
-/// Creates the object of a POST, a PUT or an apply. A dry run assigns no resource version and returns that of the
-/// request, as upstream's `registry/generic/registry/dryrun.go` does.
+/// Creates the missing object of a PUT or an apply, which may name a resource version.
 ///
 /// # Errors
 /// As [`registry::create`].
 pub async fn create_and_reply(
+    context: &RequestContext,
+    target: &Target,
+    options: &WriteOptions,
+    mut value: Value,
+    track: bool,
+) -> Result<Response, Status> {
+    if !options.dry_run {
+        registry::forget_revision(&mut value);
+    }
+    store_and_reply(context, target, options, value, track).await
+}
+
+/// A dry run assigns no resource version and returns that of the request, as upstream's
+/// `registry/generic/registry/dryrun.go` does.
+async fn store_and_reply(
     context: &RequestContext,
     target: &Target,
     options: &WriteOptions,

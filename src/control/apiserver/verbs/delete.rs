@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
-use futures::future::BoxFuture;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
+use futures::stream::FuturesUnordered;
 use http::HeaderMap;
+use objects::Status;
 use objects::lifecycle::DeleteOptions;
-use objects::{Kind, Status};
-use serde_json::{Value, json};
+use serde_json::json;
 use state::Stored;
 
+use super::page::Page;
 use super::revision::{self, Consistency};
-use super::selection::{Selection, Start};
+use super::selection::Selection;
+use super::snapshot::{Purpose, Scope, Snapshot};
 use super::write_options;
+use crate::access::limiter::Permit;
 use crate::context::RequestContext;
-use crate::describe::{object, table};
+use crate::describe::table::Include;
 use crate::http::body;
 use crate::http::negotiate::Form;
 use crate::http::query::Query;
@@ -25,6 +27,8 @@ use registry::Target;
 
 /// How many objects of a collection are deleted concurrently: enough to share log entries.
 const CONCURRENT: usize = 32;
+/// The size of the objects being deleted at which no further deletion begins. Each deletion decodes its object.
+const CONCURRENT_BYTES: usize = 1 << 20;
 
 /// Answers a DELETE of one object.
 ///
@@ -45,58 +49,48 @@ pub async fn delete(context: &RequestContext, target: &Target, bytes: &[u8]) -> 
 ///
 /// # Errors
 /// As [`delete`]; objects that others delete meanwhile are no error.
-pub async fn collection(context: &RequestContext, target: &Target, bytes: &[u8]) -> Result<Response, Status> {
+pub async fn collection(
+    context: &RequestContext,
+    target: &Target,
+    bytes: &[u8],
+    permit: Permit,
+) -> Result<Response, Status> {
     let options = options(&context.headers, &context.query, bytes)?;
-    let selection = Selection::parse(target, &context.query)?;
-    let kind: &Kind = &target.kind;
-    let state = revision::state(context, Consistency::Latest, &kind.resource()).await?;
-    let (selected, _) = selection.shown(context, &state, Start::default(), usize::MAX).await?;
-    let mut deletions: Vec<BoxFuture<'_, Result<(), Status>>> = Vec::with_capacity(selected.len());
-    for stored in &selected {
-        deletions.push(Box::pin(delete_selected(context, target, &options, stored)));
-    }
-    stream::iter(deletions).buffer_unordered(CONCURRENT).try_collect::<()>().await?;
-    if let Some(converted) = converted_list(context, kind, &selected)? {
-        return Ok(reply::value(200, &converted));
-    }
-    let head = format!(
-        "{{\"kind\":\"{}\",\"apiVersion\":\"{}\",\"metadata\":{{\"resourceVersion\":\"{}\"}},\"items\":[",
-        kind.list_kind,
-        kind.api_version(),
-        context.api.store.current().revision(),
-    );
-    let mut out = BytesMut::from(head.as_bytes());
-    for (position, stored) in selected.iter().enumerate() {
-        if position > 0 {
-            out.put_u8(b',');
-        }
-        object::write_item(kind, stored, &mut out)?;
-    }
-    out.put_slice(b"]}");
-    Ok(reply::json(200, out.freeze()))
+    let scope = Scope::all(Purpose::Deletion, Selection::parse(target, &context.query)?);
+    let include = match context.form {
+        Form::Table(_) => Include::parse(&context.query)?,
+        Form::Object | Form::Metadata(_) => Include::Metadata,
+    };
+    let state = revision::state(context, Consistency::Latest, &target.kind.resource()).await?;
+    let snapshot = Snapshot::take(context, &permit.pacer, state, &scope).await?;
+    let selected = snapshot.objects().collect::<Result<_, _>>()?;
+    delete_all(context, target, &options, selected).await?;
+    let metadata = json!({"resourceVersion": context.api.store.shared().revision().to_string()});
+    let page = Page { kind: Arc::clone(&target.kind), form: context.form, include };
+    page.answer(&metadata, snapshot, context.deadline, permit).await
 }
 
-/// The deleted objects as a table or as metadata, if the client asks for that.
-fn converted_list(context: &RequestContext, kind: &Kind, deleted: &[Arc<Stored>]) -> Result<Option<Value>, Status> {
-    let each = |convert: &dyn Fn(&Value) -> Value| -> Result<Vec<Value>, Status> {
-        deleted.iter().map(|stored| stored.to_value().map(|value| convert(&value)).map_err(Status::internal)).collect()
-    };
-    let metadata = json!({"resourceVersion": context.api.store.current().revision().to_string()});
-    Ok(match context.form {
-        Form::Object => None,
-        Form::Metadata(version) => {
-            let items = each(&|value| object::partial(version, value))?;
-            let api_version = format!("meta.k8s.io/{version}");
-            Some(
-                json!({"kind": "PartialObjectMetadataList", "apiVersion": api_version, "metadata": metadata, "items": items}),
-            )
+/// Deletes the selected objects, several at a time.
+async fn delete_all(
+    context: &RequestContext,
+    target: &Target,
+    options: &DeleteOptions,
+    selected: Vec<Arc<Stored>>,
+) -> Result<(), Status> {
+    let mut running = FuturesUnordered::new();
+    let mut running_bytes = 0;
+    for stored in selected {
+        let bytes = stored.object.bytes().len();
+        running_bytes += bytes;
+        running.push(async move { delete_selected(context, target, options, &stored).await.map(|()| bytes) });
+        while (running.len() >= CONCURRENT || running_bytes >= CONCURRENT_BYTES)
+            && let Some(finished_bytes) = running.try_next().await?
+        {
+            running_bytes -= finished_bytes;
         }
-        Form::Table(version) => {
-            let include = table::Include::parse(&context.query)?;
-            let rows = each(&|value| table::row(kind, value, include, version))?;
-            Some(table::table(kind, version, metadata, rows, true))
-        }
-    })
+    }
+    while running.try_next().await?.is_some() {}
+    Ok(())
 }
 
 /// Deletes a selected object. That it was deleted or replaced meanwhile is no error.

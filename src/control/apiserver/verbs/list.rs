@@ -12,12 +12,12 @@ use state::Revision;
 use super::page::Page;
 use super::revision::{self, Consistency};
 use super::selection::{Rest, Selection, Start};
+use super::snapshot::{Purpose, Scope, Snapshot};
 use crate::access::limiter::Permit;
 use crate::context::RequestContext;
 use crate::describe::table::Include;
 use crate::http::reply::{self, Response};
 use registry::Target;
-use registry::custom_resources::conversion;
 
 /// The `continue` token: where the next page starts. Opaque to clients, valid on every master.
 #[derive(Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub fn check_token(text: &str) -> Result<(), Status> {
 /// Answers with a page of the collection.
 ///
 /// # Errors
-/// 400 for invalid selectors, limits and tokens; and as [`revision::state`].
+/// 400 for invalid selectors, limits and tokens; and as [`revision::state`] and [`Snapshot::take`].
 pub async fn list(context: &RequestContext, target: &Target, permit: Permit) -> Result<Response, Status> {
     let selection = Selection::parse(target, &context.query)?;
     let limit = context.query.number("limit")?.unwrap_or(0);
@@ -75,30 +75,20 @@ pub async fn list(context: &RequestContext, target: &Target, permit: Permit) -> 
         start = Start { from, remaining: token.remaining };
         wanted = u64::try_from(token.rv).map_or(Consistency::Latest, Consistency::Exact);
     }
-    let (resource, from) = (target.kind.resource(), start.from.clone());
-    let mut state = revision::state(context, wanted, &resource).await?;
-    if let Consistency::Exact(revision) = wanted {
-        state = match revision::rewind(context, &permit.pacer, state, resource.clone(), Revision(revision)).await {
-            Err(status) if status.code == 410 => return Ok(expired(status, from)),
-            other => other?,
-        };
-    }
-    let limit = if limit == 0 { usize::MAX } else { limit };
-    let (converted, rest) = if conversion::is_needed(&target.kind) {
-        let (objects, rest) = selection.shown(context, &state, start, limit).await?;
-        (Some(objects), rest)
-    } else if selection.is_rest_cheap(&state, &start, limit) {
-        (None, selection.rest(&state, start, limit))
-    } else {
-        let (selection, state) = (selection.clone(), state.clone());
-        (None, permit.pacer.spawn_blocking(move || selection.rest(&state, start, limit)).await?)
+    let state = revision::state(context, wanted, &target.kind.resource()).await?;
+    let exact = match wanted {
+        Consistency::Exact(revision) => Some(Revision(revision)),
+        _ => None,
     };
-    if rest.is_some() {
-        context.api.paged_states.keep(resource, state.clone());
-    }
-    let metadata = metadata(state.revision(), rest);
-    let page = Page { kind: Arc::clone(&target.kind), selection, state, converted, form: context.form, include };
-    page.answer(&metadata, from, limit, context.deadline, permit).await
+    let limit = if limit == 0 { usize::MAX } else { limit };
+    let scope = Scope { purpose: Purpose::List, selection, start, limit, exact };
+    let mut snapshot = match Snapshot::take(context, &permit.pacer, state, &scope).await {
+        Err(status) if status.code == 410 => return Ok(expired(status, scope.start.from)),
+        other => other?,
+    };
+    let metadata = metadata(snapshot.revision, snapshot.rest.take());
+    let page = Page { kind: Arc::clone(&target.kind), form: context.form, include };
+    page.answer(&metadata, snapshot, context.deadline, permit).await
 }
 
 /// 410. A later page brings a token with which the list can be continued at the current revision.

@@ -9,6 +9,7 @@ pub mod paged_states;
 pub mod patch;
 pub mod revision;
 pub mod selection;
+mod snapshot;
 pub mod update;
 pub mod watch;
 pub mod write_options;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use objects::selector::{Fields, Labels};
-use objects::{IndexedMeta, Key, Status};
+use objects::{IndexedMeta, Key, Kind, Status};
 use state::{State, Stored, Term};
 use store::{Filter, Property};
 
@@ -39,6 +39,11 @@ impl Selection {
             .get("fieldSelector")
             .map_or_else(|| Ok(Fields::everything()), |text| Fields::parse(&target.kind, text))?;
         Ok(Self { target: target.clone(), labels, fields })
+    }
+
+    /// The kind, in the requested version.
+    pub fn kind(&self) -> &Kind {
+        &self.target.kind
     }
 
     /// Whether an object is selected.

@@ -9,29 +9,32 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{self, Stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use objects::{Key, Kind, Resource, Status};
+use objects::{Kind, Resource, Status};
 use serde_json::{Value, json};
 use state::{Event, EventKind, Revision, State, Stored};
 use store::{Filter, Property, Store};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::revision::{self, Consistency};
-use super::selection::{SCAN_MAX, Selection};
+use super::selection::Selection;
+use super::snapshot::{CHUNK_BYTES, Purpose, Scope, Snapshot};
 use crate::access::limiter::Permit;
 use crate::api::Api;
 use crate::context::RequestContext;
 use crate::describe::object::partial;
 use crate::describe::table::{self, Include};
 use crate::errors::{self, invalid_option};
+use crate::http::metered;
 use crate::http::negotiate::Form;
 use crate::http::query::Query;
 use crate::http::reply::{self, Response};
+use crate::memory::{Account, Reservation};
 use crate::metrics::Counted;
 use registry::Target;
 use registry::custom_resources::{conversion, crd};
 
-/// Bytes of initial events that are rendered at once, before other requests get the thread.
-const CHUNK_BYTES: usize = 256 * 1024;
+/// Size at which a batch of changes is full; the change that reaches it is the last.
+const BATCH_BYTES: usize = 256 * 1024;
 
 /// Room for what a line has beside the stored object: its type and the resource version.
 const LINE_OVERHEAD_BYTES: usize = 96;
@@ -49,8 +52,8 @@ struct Start {
 /// Answers with the stream.
 ///
 /// # Errors
-/// 400 and 422 for invalid parameters, 503 and 504 as for any read. A compacted revision is an event of the stream, as
-/// in upstream.
+/// 400 and 422 for invalid parameters, 429, 503 and 504 as for any read. A compacted revision is an event of the stream,
+/// as in upstream.
 pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permit) -> Result<Response, Status> {
     let selection = Selection::parse(target, &context.query)?;
     let include = Include::parse(&context.query)?;
@@ -63,10 +66,19 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
     };
     let resource = target.kind.resource();
     let state = begin(context, start.consistency, &resource).await?;
-    let from = match start.consistency {
-        Consistency::NotOlderThan(revision) if !start.initial => Revision(revision),
+    let definition = definition_watch(&context.api.store, &target.kind, state.revision());
+    let mut from = match start.consistency {
+        Consistency::NotOlderThan(revision) => Revision(revision),
         _ => state.revision(),
     };
+    let mut initial = None;
+    if start.initial {
+        let scope = Scope::all(Purpose::Watch, selection.clone());
+        let mut snapshot = Snapshot::take(context, &longrunning.pacer, state, &scope).await?;
+        snapshot.begin_response();
+        from = snapshot.revision;
+        initial = Some(Box::new(snapshot));
+    }
     let now = Instant::now();
     // Centuries do not fit into an Instant.
     let until = now.checked_add(life).unwrap_or(now + Duration::from_secs(86_400 * 365));
@@ -75,10 +87,12 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
         kind: Arc::clone(&target.kind),
         form: context.form,
         include,
-        definition: definition_watch(&context.api.store, &target.kind, state.revision()),
+        definition,
         watch: context.api.store.watch_filtered(resource, selection.filter(), from),
         selection,
-        initial: start.initial.then_some((state, None)),
+        initial,
+        memory: context.memory.clone(),
+        reserved: None,
         end_bookmark: start.end_bookmark,
         bookmarks,
         timer: Box::pin(sleep_until(until.min(now + options.bookmark_every))),
@@ -93,7 +107,7 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
     };
     let mut response = reply::of(200, "application/json", Bytes::new());
     *response.body_mut() = StreamBody::new(frames(feed)).boxed_unsync();
-    Ok(response)
+    Ok(metered::already_reserved(response))
 }
 
 /// The state that a watch begins with. A resumed watch needs none; the read makes sure that this master has a quorum,
@@ -151,8 +165,11 @@ struct Feed {
     watch: store::Watch,
     /// The watch on the definition of a custom resource.
     definition: Option<store::Watch>,
-    /// The state whose objects are still to be sent, and the next key.
-    initial: Option<(State, Option<Key>)>,
+    /// The existing objects that are still to be sent.
+    initial: Option<Box<Snapshot>>,
+    memory: Account,
+    /// The memory for the batch that is being rendered.
+    reserved: Option<Reservation>,
     end_bookmark: bool,
     bookmarks: bool,
     /// Expires at the next check that this master still has a quorum, or at `until`. It is kept between events, because
@@ -207,15 +224,20 @@ impl Feed {
             return None;
         }
         let mut out = BytesMut::new();
-        while out.is_empty()
-            && let Some((state, from)) = self.initial.take()
-        {
-            self.write_initial(&mut out, state, from).await;
-            if out.is_empty() {
-                tokio::task::yield_now().await;
+        while let Some(mut snapshot) = self.initial.take() {
+            self.write_initial(&mut out, &mut snapshot).await;
+            let chunk = snapshot.attach(std::mem::take(&mut out).freeze());
+            if !snapshot.is_empty() && !self.over {
+                self.initial = Some(snapshot);
             }
+            if !chunk.is_empty() {
+                return Some(chunk);
+            }
+            tokio::task::yield_now().await;
         }
         while out.is_empty() && !self.over {
+            // A batch may have had no selected change.
+            self.reserved = None;
             match self.wake().await {
                 Wake::Events(events) => self.write_events(&mut out, events).await,
                 Wake::Check => {
@@ -231,7 +253,9 @@ impl Feed {
                 Wake::Drain | Wake::Redefined => self.over = true,
             }
         }
-        (!out.is_empty()).then(|| out.freeze())
+        let mut reserved = self.reserved.take().unwrap_or_else(|| self.memory.charge(0));
+        reserved.resize(out.len());
+        (!out.is_empty()).then(|| reserved.attach(out.freeze()))
     }
 
     async fn wake(&mut self) -> Wake {
@@ -264,39 +288,72 @@ impl Feed {
         }
     }
 
-    async fn write_initial(&mut self, out: &mut BytesMut, state: State, from: Option<Key>) {
-        let mut resume = None;
-        let selection = self.selection.clone();
+    /// Writes the next chunk of the existing objects.
+    async fn write_initial(&mut self, out: &mut BytesMut, snapshot: &mut Snapshot) {
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+        while bytes < CHUNK_BYTES {
+            match snapshot.pop() {
+                Ok(Some(stored)) => {
+                    bytes += line_bytes(&stored);
+                    chunk.push(stored);
+                }
+                Ok(None) => break,
+                Err(status) => return self.fail(out, &status),
+            }
+        }
         if conversion::is_needed(&self.kind) {
-            let (mut chunk, mut bytes) = (Vec::new(), 0);
-            for stored in selection.candidates(&state, from) {
-                if bytes >= CHUNK_BYTES {
-                    resume = Some(stored.key.clone());
-                    break;
-                }
-                bytes += stored.object.bytes().len();
-                chunk.push(Arc::clone(stored));
-            }
             let Some(shown) = self.converted(out, chunk).await else { return };
-            for stored in shown.iter().filter(|stored| selection.matches(stored)) {
-                self.write_stored(out, "ADDED", stored);
-            }
-        } else {
-            for (examined, stored) in selection.candidates(&state, from).enumerate() {
-                if out.len() >= CHUNK_BYTES || examined == SCAN_MAX {
-                    resume = Some(stored.key.clone());
-                    break;
-                }
-                if selection.matches(stored) {
-                    self.write_stored(out, "ADDED", stored);
-                }
-            }
+            chunk = shown;
+            chunk.retain(|stored| self.selection.matches(stored));
         }
-        if resume.is_some() {
-            self.initial = Some((state, resume));
-        } else if self.end_bookmark && !self.over {
-            self.write_bookmark(out, state.revision(), true);
+        for stored in &chunk {
+            self.write_stored(out, "ADDED", stored);
         }
+        if snapshot.is_empty() && self.end_bookmark && !self.over {
+            self.write_bookmark(out, snapshot.revision, true);
+        }
+    }
+
+    /// Ends the watch with an error.
+    fn fail(&mut self, out: &mut BytesMut, status: &Status) {
+        put_line(out, "ERROR", status.to_value().to_string().as_bytes());
+        self.over = true;
+    }
+
+    /// Cuts events down to one batch, and returns its size. The others stay unread.
+    fn limit_batch(&mut self, events: &mut Vec<Arc<Event>>) -> usize {
+        let mut bytes = 0;
+        for (count, event) in events.iter().enumerate() {
+            if bytes >= BATCH_BYTES {
+                self.watch.put_back(event);
+                events.truncate(count);
+                break;
+            }
+            bytes += line_bytes(&event.current).max(event.previous.as_deref().map_or(0, line_bytes));
+        }
+        bytes
+    }
+
+    /// The first batch of events, with its memory reserved. While the watch waits for that, it holds no event. A watch
+    /// that waits too long ends, and its client resumes it.
+    async fn reserve_batch(&mut self, mut events: Vec<Arc<Event>>) -> Result<Vec<Arc<Event>>, store::Error> {
+        let bytes = self.limit_batch(&mut events);
+        self.reserved = self.memory.try_reserve(bytes);
+        if self.reserved.is_some() || events.is_empty() {
+            return Ok(events);
+        }
+        self.watch.put_back(&events[0]);
+        drop(events);
+        let patience = self.check_every.min(self.until.saturating_duration_since(Instant::now()));
+        self.reserved = Box::pin(self.stopping.unless(self.memory.reserve(bytes, patience))).await.flatten();
+        if self.reserved.is_none() {
+            self.over = true;
+            return Ok(Vec::new());
+        }
+        let mut events = self.watch.ready()?;
+        self.limit_batch(&mut events);
+        Ok(events)
     }
 
     /// Objects in the requested version. `None` when they cannot be converted, which ends the watch with an error, or
@@ -315,14 +372,13 @@ impl Feed {
     }
 
     async fn write_events(&mut self, out: &mut BytesMut, events: Result<Vec<Arc<Event>>, store::Error>) {
-        let events = match events {
+        let batch = match events {
+            Ok(events) => self.reserve_batch(events).await,
+            Err(error) => Err(error),
+        };
+        let events = match batch {
             Ok(events) => events,
-            Err(error) => {
-                let status = errors::read(error, &self.kind.resource());
-                put_line(out, "ERROR", status.to_value().to_string().as_bytes());
-                self.over = true;
-                return;
-            }
+            Err(error) => return self.fail(out, &errors::read(error, &self.kind.resource())),
         };
         if !conversion::is_needed(&self.kind) {
             match events.as_slice() {
@@ -387,8 +443,7 @@ impl Feed {
         };
         if let Err(error) = written {
             // The client must not miss this change.
-            put_line(out, "ERROR", Status::internal(error).to_value().to_string().as_bytes());
-            self.over = true;
+            self.fail(out, &Status::internal(error));
         }
     }
 
@@ -489,6 +544,8 @@ fn try_put_line(
 
 #[cfg(test)]
 mod tests {
+    use objects::Key;
+
     use super::*;
 
     #[test]
