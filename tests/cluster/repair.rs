@@ -14,18 +14,18 @@ use testkit::rocksdb_log::fragments;
 use crate::deployed::{BARQUE, Place, Running, barque, kubectl, settle, until};
 use crate::startup::copy_folder;
 
-const OBJECTS: usize = 20;
+pub const OBJECTS: usize = 20;
 
 /// Three voters with some ConfigMaps. The first has founded the cluster.
-struct Masters {
-    running: [Running; 3],
-    places: [Place; 3],
+pub struct Masters {
+    pub running: [Running; 3],
+    pub places: [Place; 3],
     kubeconfig: PathBuf,
     folder: tempfile::TempDir,
 }
 
 impl Masters {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let (kubeconfig, token) = (folder.path().join("kubeconfig"), folder.path().join("token"));
         let first = Place::for_failover(folder.path(), "a", "127.0.0.1", None);
@@ -75,7 +75,7 @@ impl Masters {
         })
     }
 
-    fn status(&self) -> String {
+    pub fn status(&self) -> String {
         let output = Command::new(BARQUE).args(["status", "--kubeconfig", text(&self.kubeconfig)]).output();
         let printed = String::from_utf8(output.expect("it runs").stdout).expect("UTF-8");
         printed.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -92,14 +92,14 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-fn create_objects(place: &Place, prefix: &str) {
+pub fn create_objects(place: &Place, prefix: &str) {
     let caller = place.caller();
     for name in (0..OBJECTS).map(|number| format!("{prefix}-{number}")) {
         until(&name, || matches!(caller.try_create(&name, 2_000), Some((201 | 409, _))));
     }
 }
 
-fn count_objects(place: &Place) -> usize {
+pub fn count_objects(place: &Place) -> usize {
     let caller = place.caller();
     let (_, list) =
         until("a list", || caller.get("/api/v1/namespaces/default/configmaps").filter(|(code, _)| *code == 200));

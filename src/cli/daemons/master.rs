@@ -16,7 +16,11 @@ pub async fn run(args: MasterArgs) -> Result<(), Error> {
     let path = args.config.ok_or_else(|| Error::Usage("no configuration file: pass --config FILE".to_owned()))?;
     let file: MasterFile = configuration::read(&path)?;
     logging::init(&args.log, file.log.as_ref())?;
-    let options = master::Options { dashboard: Some(std::sync::Arc::new(Shared::default())), ..file.options()? };
+    let options = master::Options {
+        dashboard: Some(std::sync::Arc::new(Shared::default())),
+        config_file: path.canonicalize().ok(),
+        ..file.options()?
+    };
     let shutdown = base::Shutdown::new();
     let mut signals = base::shutdown::signals()?;
     let (up, serves) = oneshot::channel();

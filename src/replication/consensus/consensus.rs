@@ -20,6 +20,7 @@ use tracing::warn;
 
 use crate::counters::Counters;
 use crate::integrity::comparison::Comparison;
+use crate::integrity::salvage::{FileWatch, Salvage};
 use crate::integrity::scrub::Scrub;
 use crate::integrity::{Checkpoints, Damage, Findings, LastKnown, Stage};
 use crate::leadership::api_address::{Announcing, Handover};
@@ -59,6 +60,8 @@ pub struct Consensus {
     inner: Arc<Inner>,
     scope: Shutdown,
     tasks: Mutex<Option<TaskGroup>>,
+    /// Taken at the end, because it keeps the database open.
+    files: Mutex<Option<Arc<FileWatch>>>,
     closed: Closed,
     corruption: Corruption,
 }
@@ -81,6 +84,8 @@ pub struct Inner {
     pub findings: Arc<Findings>,
     /// Since its start this master has tried to reach every member.
     pub members_tried: AtomicBool,
+    /// Remembers that [`Consensus::has_state`] has become true.
+    pub has_state: AtomicBool,
     pub applied: watch::Receiver<u64>,
     /// The membership as of that entry.
     pub applied_membership: watch::Receiver<Membership>,
@@ -240,6 +245,7 @@ impl Consensus {
             checkpoints,
             findings,
             members_tried: AtomicBool::default(),
+            has_state: AtomicBool::default(),
             applied,
             applied_membership,
             replica: Arc::clone(&replica),
@@ -294,6 +300,9 @@ impl Consensus {
         let hints = commit_hints::run(inner.commit_hints.clone(), inner.id, inner.raft.clone(), inner.applied.clone());
         tasks.spawn_critical("commit-hints", hints);
         tasks.spawn_critical("forward", forward::run(Arc::clone(&inner), forward_queue));
+        let files = FileWatch::new(Arc::clone(&inner), scrub.storage.clone(), log.clone(), Arc::clone(&scrub.state));
+        tasks.spawn_critical("files", Arc::clone(&files).run());
+        let files = Mutex::new(Some(files));
         let followers = Arc::clone(&inner.followers);
         let catching_up = move || followers.catching_up();
         tasks.spawn(
@@ -303,7 +312,7 @@ impl Consensus {
         tasks.spawn_critical("comparison", inner.comparison().run());
         tasks.spawn_critical("scrub", scrub.run());
         tasks.spawn("watchdog", watchdog(inner.raft.clone(), Arc::clone(&inner.durability), fatal));
-        Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), closed, corruption }), replica))
+        Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), files, closed, corruption }), replica))
     }
 
     /// Founds the cluster with this master as its only voter. Does nothing when the log is not empty.
@@ -311,6 +320,7 @@ impl Consensus {
     /// # Errors
     /// [`Error::Stopped`] when openraft has stopped.
     pub async fn initialize(&self) -> Result<(), Error> {
+        self.inner.has_state.store(!self.is_refilling(), Ordering::Relaxed);
         let members = BTreeMap::from([(self.inner.id, self.inner.member.clone())]);
         match self.inner.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -408,7 +418,7 @@ impl Consensus {
     }
 
     /// Waits until `is_reached` holds, checking after each applied entry.
-    async fn applied_until(&self, is_reached: impl FnMut(&u64) -> bool) {
+    pub(crate) async fn applied_until(&self, is_reached: impl FnMut(&u64) -> bool) {
         if self.inner.applied.clone().wait_for(is_reached).await.is_err() {
             // Consensus has ended.
             std::future::pending().await
@@ -541,8 +551,9 @@ impl Consensus {
         text.into_families()
     }
 
-    /// Stops all tasks and waits for their end. What was acknowledged is on disk.
-    pub async fn shutdown(&self) {
+    /// Stops all tasks and waits for their end. All that was acknowledged is on disk, unless files of the database were
+    /// lost: then the caller must write the returned content into a new one.
+    pub async fn shutdown(&self) -> Option<Salvage> {
         self.scope.trigger();
         let tasks = self.tasks.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         if let Some(tasks) = tasks {
@@ -552,7 +563,13 @@ impl Consensus {
         if timeout(STOP_DEADLINE, self.inner.raft.shutdown()).await.is_err() {
             warn!("timed out waiting for openraft to stop");
         }
+        let files = self.files.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        let salvage = match files {
+            Some(files) => files.finish().await,
+            None => None,
+        };
         released(self.closed.clone()).await;
+        salvage
     }
 
     pub(crate) fn inner(&self) -> &Arc<Inner> {

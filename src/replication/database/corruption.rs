@@ -46,4 +46,12 @@ impl Engine for Observed {
     fn compaction_bytes(&self) -> u64 {
         self.0.compaction_bytes()
     }
+
+    fn check_files(&self) -> Result<(), Error> {
+        self.0.check_files()
+    }
+
+    fn drop_cache(&self) {
+        self.0.drop_cache();
+    }
 }

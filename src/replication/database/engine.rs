@@ -91,4 +91,10 @@ pub trait Engine: Send + Sync {
 
     /// An estimate of the free disk space that the next compaction needs, in bytes.
     fn compaction_bytes(&self) -> u64;
+
+    /// Fails with [`Error::Damaged`] if a file that the next start needs was deleted, truncated or replaced.
+    fn check_files(&self) -> Result<(), Error>;
+
+    /// Drops the table files from the page cache, so that the next scans read the disk.
+    fn drop_cache(&self) {}
 }

@@ -2,7 +2,14 @@
 
 use std::path::PathBuf;
 
+use nix::errno::Errno;
+
 use crate::owner::Owner;
+
+/// The system's text for `EIO`, with which it reports a bad sector, or a wrong checksum of the file system.
+const BAD_SECTOR: &str = "Input/output error";
+/// How RocksDB names a read that has failed. It also reads while it opens the database, and in compactions.
+const FAILED_READS: [&str; 2] = ["While pread", "While reading"];
 
 /// Why something could not be read from or written to the disk. None is retryable: the process must end, because what
 /// it believes to be durable may not be.
@@ -71,7 +78,9 @@ impl Error {
     /// Classifies an error of RocksDB, which names the file in its text where it knows one.
     pub(crate) fn from_rocks(dir: &std::path::Path, doing: &str, error: &rocksdb::Error) -> Self {
         let (text, place) = (error.to_string(), dir.to_owned());
+        let is_read = doing.starts_with("reading") || FAILED_READS.iter().any(|words| text.contains(words));
         match error.kind() {
+            _ if is_read && text.contains(BAD_SECTOR) => Self::Damaged { place, reason: format!("{doing}: {text}") },
             rocksdb::ErrorKind::Corruption => Self::Damaged { place, reason: format!("{doing}: {text}") },
             rocksdb::ErrorKind::IOError if text.contains("lock ") || text.contains("LOCK: ") => {
                 Self::InUse { dir: place, reason: text }
@@ -82,6 +91,14 @@ impl Error {
 
     pub(crate) fn damaged(place: &std::path::Path, reason: impl Into<String>) -> Self {
         Self::Damaged { place: place.to_owned(), reason: reason.into() }
+    }
+
+    /// Classifies a failed read. Data that the disk cannot return is damaged, unlike after a failed write.
+    pub(crate) fn from_read(file: &std::path::Path, error: &std::io::Error) -> Self {
+        if error.raw_os_error() == Some(Errno::EIO as i32) {
+            return Self::damaged(file, format!("reading: {error}"));
+        }
+        Self::from_io(file, "reading", error)
     }
 
     pub(crate) fn from_io(place: &std::path::Path, doing: &str, error: &std::io::Error) -> Self {

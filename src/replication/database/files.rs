@@ -40,7 +40,7 @@ pub trait File: Send + Sync {
     /// Makes its content durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// Advises the kernel to drop the synced pages before the offset `end` from the page cache.
+    /// Advises the kernel to drop the synced pages before the offset `end` from the page cache; all with 0.
     fn drop_cache(&self, _end: u64) {}
 }
 

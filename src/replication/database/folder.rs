@@ -53,7 +53,7 @@ pub(crate) fn check_format(dir: &Path) -> Result<(), Error> {
 pub(crate) fn read_if_present(file: &Path) -> Result<Option<Vec<u8>>, Error> {
     match fs::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|error| Error::from_io(file, "reading", &error)),
+        read => read.map(Some).map_err(|error| Error::from_read(file, &error)),
     }
 }
 

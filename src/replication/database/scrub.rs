@@ -1,4 +1,5 @@
-//! Reads a column family in small steps, for the scrub. The engine verifies the checksums of what it reads.
+//! Checks of an open storage: of its files, and of its column families in small steps.
+//! The engine verifies the checksums of what it reads.
 
 use std::sync::atomic::Ordering;
 
@@ -21,6 +22,19 @@ pub struct Page {
 }
 
 impl Storage {
+    /// Checks that the next start would find the files of this storage. Cheap enough for every second.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] names a file that was deleted, truncated or replaced; [`Error::Disk`] if the check has failed.
+    pub fn check_files(&self) -> Result<(), Error> {
+        self.engine().check_files()
+    }
+
+    /// Makes the following pages come from the disk, not from the page cache.
+    pub fn drop_cache(&self) {
+        self.engine().drop_cache();
+    }
+
     /// Reads about `bytes_max` bytes, or a few large rows, after the key `after`, or from the beginning if that is
     /// empty. `None` if a snapshot has replaced the rows meanwhile.
     ///

@@ -110,6 +110,12 @@ impl Authorities {
         self.published.subscribe()
     }
 
+    /// Runs `work` while neither the authorities nor their file can change.
+    pub fn while_unchanged<T>(&self, work: impl FnOnce(&Authority) -> T) -> T {
+        let _turn = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        work(&self.authority)
+    }
+
     /// Changes the authorities, and then all that depends on them.
     fn change(&self, change: impl FnOnce(&mut AuthorityBundle)) -> Result<(), Error> {
         let _turn = self.changing.lock().unwrap_or_else(PoisonError::into_inner);

@@ -12,12 +12,14 @@ pub enum Error {
     #[error(transparent)]
     Configuration(#[from] configuration::Error),
     /// A port cannot be bound.
-    #[error("failed to listen on {address} for {what}: {source}; choose another address in the configuration")]
+    #[error("failed to listen on {address} for {what}: {source}; {}", base::listen::remedy(.source, .address, .setting))]
     Bind {
         /// What would be served there.
         what: &'static str,
         /// The address.
         address: SocketAddr,
+        /// The key or flag that the address comes from.
+        setting: &'static str,
         /// What the system reported.
         source: std::io::Error,
     },
@@ -104,6 +106,14 @@ pub enum Error {
         "this master was removed from the cluster: disable its service and empty {0}. To add it back, join it again"
     )]
     Removed(PathBuf),
+    /// The data directory was taken away on purpose. A restart could found a new cluster in its place.
+    #[error("{place} {how} while this master ran. Nothing was written in its place: put it back before the next start")]
+    DirectoryGone {
+        /// The directory.
+        place: PathBuf,
+        /// How it was taken away.
+        how: &'static str,
+    },
     /// The API server ended while the master ran.
     #[error("the API server stopped: {0}")]
     Api(String),
@@ -128,6 +138,9 @@ impl Error {
     /// Whether the master must stay stopped until an operator has acted.
     pub fn forbids_restart(&self) -> bool {
         use consensus::Error::{Cloned, Diverged, Forked};
-        matches!(self, Self::Removed(_) | Self::Consensus(Diverged(_) | Forked | Cloned(_)))
+        matches!(
+            self,
+            Self::Removed(_) | Self::DirectoryGone { .. } | Self::Consensus(Diverged(_) | Forked | Cloned(_))
+        )
     }
 }

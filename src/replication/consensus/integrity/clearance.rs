@@ -50,6 +50,11 @@ impl LastKnown {
         self.cluster == cluster && self.level >= state::level::DIGESTS
     }
 
+    /// Whether it is from before the cluster reached the level of `other`, as while a master applies the log again.
+    pub fn is_older_than(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.level < other.level
+    }
+
     /// Whether there is another master, from which this one could be repaired.
     pub fn has_peers(&self) -> bool {
         self.members.len() > 1

@@ -13,6 +13,8 @@
 //! owner then replaces the data by a storage that [`Clearance::prepare`] has written, and starts it again. From there on
 //! it is a master that was rolled back (see `rollback`): the leader refills it, and until it has caught up it votes
 //! only if all voters answer. It keeps its id, so no membership change is needed.
+//!
+//! A master that loses files while it runs needs no other master: it writes them again from memory (`salvage`).
 
 mod applicant;
 mod checkpoints;
@@ -20,6 +22,7 @@ mod clearance;
 pub mod comparison;
 mod findings;
 pub mod message;
+pub mod salvage;
 pub mod scrub;
 
 pub use applicant::{Applicant, Denial};
@@ -27,3 +30,4 @@ pub use checkpoints::Checkpoints;
 pub use clearance::{Clearance, LastKnown};
 pub use findings::Findings;
 pub use message::{Damage, Stage};
+pub use salvage::Salvage;

@@ -22,8 +22,6 @@ use crate::{Error, Limits};
 
 /// The rate of reading.
 const BYTES_PER_SECOND: u64 = 1 << 20;
-/// How the system reports a sector that cannot be read.
-const BAD_SECTOR: &str = "Input/output error";
 
 /// What the scrub needs.
 pub struct Scrub {
@@ -44,8 +42,6 @@ impl Scrub {
             tokio::time::sleep(self.limits.scrub_pause).await;
             let reason = match self.pass().await {
                 Ok(()) => None,
-                // Not `Stopped`, which has the text of a write that has failed.
-                Err(Error::Storage(error)) if error.to_string().contains(BAD_SECTOR) => Some(error.to_string()),
                 Err(error) if error.damage().is_some() => error.damage(),
                 Err(error) => {
                     warn!(%error, "failed to scrub the database, retrying");
@@ -62,8 +58,10 @@ impl Scrub {
         }
     }
 
-    /// Reads everything once.
+    /// Reads everything once, from the disk.
     async fn pass(&self) -> Result<(), Error> {
+        let storage = self.storage.clone();
+        base::spawn_blocking(move || storage.drop_cache()).await.map_err(|error| Error::Stopped(error.to_string()))?;
         for family in Family::all() {
             let mut after = Vec::new();
             loop {

@@ -38,7 +38,24 @@ pub struct LogStore {
     writer: Writer,
     durability: Arc<Durability>,
     tail: Arc<Mutex<Tail>>,
+    submitted: Arc<Mutex<Submitted>>,
     before_vote: BeforeVote,
+}
+
+/// The vote and the end of the log, with the writes that are still queued. Known once openraft has started.
+#[derive(Default)]
+struct Submitted {
+    vote: Option<Vote>,
+    /// The index after the last entry.
+    end: Option<u64>,
+}
+
+/// A vote and a log that can replace those on disk.
+pub struct LogCopy {
+    pub vote: Option<Vote>,
+    /// The entry before the first of `entries`.
+    pub purged: Option<LogId>,
+    pub entries: Vec<Entry>,
 }
 
 /// The newest entries, without a gap.
@@ -65,6 +82,7 @@ impl LogStore {
             writer,
             durability,
             tail: Arc::default(),
+            submitted: Arc::default(),
             before_vote,
         }
     }
@@ -78,6 +96,30 @@ impl LogStore {
     pub fn set_append_limits(&self, limits: Limits) {
         self.append_entries.store(limits.append_entries.max(1), Ordering::Relaxed);
         self.append_bytes.store(limits.append_bytes, Ordering::Relaxed);
+    }
+
+    /// Copies the vote and every entry after `applied`. Applied entries are included if they are in memory, which spares
+    /// a follower that lags a snapshot.
+    ///
+    /// # Errors
+    /// When an entry after `applied` is neither in memory nor readable.
+    pub async fn copy(&self, applied: Option<LogId>) -> Result<LogCopy, DiskError> {
+        let mut purged = applied;
+        // Just after the installation of a snapshot, the tail may be of another history.
+        if self.tail().entries.iter().any(|entry| Some(entry.log_id) == applied) {
+            purged = self.tail().entries.front().map(|oldest| oldest.log_id);
+        }
+        let end = self.submitted().end.ok_or_else(|| gone("the log"))?;
+        let range = purged.map_or(0, |id| id.index + 1)..end;
+        let entries = self.read(range.clone(), usize::MAX).await?;
+        if !entries.iter().map(|entry| entry.log_id.index).eq(range.clone()) {
+            return Err(disk_error(&format!("the log lacks some of the entries {range:?}")));
+        }
+        Ok(LogCopy { vote: self.submitted().vote, purged, entries })
+    }
+
+    fn submitted(&self) -> MutexGuard<'_, Submitted> {
+        self.submitted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tail(&self) -> MutexGuard<'_, Tail> {
@@ -236,7 +278,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn read_vote(&mut self) -> Result<Option<Vote>, DiskError> {
         let storage = self.storage.clone();
         let bytes = blocking(move || storage.vote().map_err(|error| disk_error(&error))).await?;
-        bytes.map(|bytes| read_record("the vote", &bytes)).transpose()
+        let vote = bytes.map(|bytes| read_record("the vote", &bytes)).transpose()?;
+        let mut submitted = self.submitted();
+        submitted.vote = submitted.vote.or(vote);
+        Ok(vote)
     }
 }
 
@@ -246,7 +291,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, DiskError> {
         let newest = self.tail().entries.back().map(|entry| entry.log_id);
         let storage = self.storage.clone();
-        blocking(move || {
+        let state: LogState<TypeConfig> = blocking(move || {
             let disk = |error: database::Error| disk_error(&error);
             let purged: Option<LogId> = match storage.last_purged().map_err(disk)? {
                 Some(bytes) => Some(read_record("the last purged log id", &bytes)?),
@@ -259,7 +304,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let last = newest.max(last.map(|entry| entry.log_id)).max(purged);
             Ok(LogState { last_purged_log_id: purged, last_log_id: last })
         })
-        .await
+        .await?;
+        self.submitted().end.get_or_insert(state.last_log_id.map_or(0, |last| last.index + 1));
+        Ok(state)
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -269,6 +316,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), DiskError> {
         let bytes = write_record("the vote", vote)?;
         (self.before_vote)().await;
+        self.submitted().vote = Some(*vote);
         self.writer.complete(|done| Job::Vote(bytes, done)).await
     }
 
@@ -284,12 +332,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         self.durability.begin(last.index);
         self.tail().append(&entries, self.limits.tail_bytes, |index| self.durability.is_settled(index));
+        self.submitted().end = Some(last.index + 1);
         self.writer.send(Job::Append { entries, last, flushed: callback }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), DiskError> {
         let from = last.map_or(0, |last| last.index + 1);
         self.tail().truncate(from);
+        if let Some(end) = &mut self.submitted().end {
+            *end = from.min(*end);
+        }
         self.writer.complete(|done| Job::Truncate(from, done)).await
     }
 

@@ -64,7 +64,7 @@ pub struct Applied {
 
 impl Applied {
     /// Its record, which ends with the digest of the state from [`state::level::DIGESTS`] on.
-    fn encode(&self, state: &State) -> Result<Vec<u8>, Error> {
+    pub fn encode(&self, state: &State) -> Result<Vec<u8>, Error> {
         if state.level() < state::level::DIGESTS {
             return codec::encode(APPLIED, self);
         }

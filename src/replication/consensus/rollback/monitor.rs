@@ -320,6 +320,11 @@ impl Monitor {
         self.ledger().condition(id)
     }
 
+    /// The record as it would be stored now.
+    pub fn encoded_record(&self) -> Result<Vec<u8>, Error> {
+        record::encode(&self.ledger().record)
+    }
+
     /// Makes this master stop. The first reason counts.
     pub fn halt(&self, reason: Halt) {
         self.halt.send_modify(|halt| {

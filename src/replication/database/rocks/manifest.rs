@@ -93,12 +93,12 @@ pub fn record(dir: &Path, database: &Path) -> Result<(), Error> {
     Mark { number, bytes: complete as u64 }.advance(dir, MANIFEST_MARK)
 }
 
-fn name(number: u64) -> String {
+pub fn name(number: u64) -> String {
     format!("{PREFIX}{number:06}")
 }
 
 /// The number of the MANIFEST that `CURRENT` names; `None` without that file.
-fn current_number(database: &Path) -> Result<Option<u64>, Error> {
+pub fn current_number(database: &Path) -> Result<Option<u64>, Error> {
     let current = database.join(CURRENT_FILE);
     let Some(bytes) = read_if_present(&current)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&bytes);

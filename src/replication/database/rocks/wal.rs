@@ -40,7 +40,7 @@ pub fn check(dir: &Path, database: &Path, manifest: &Manifest) -> Result<Vec<Tor
     let (mut replay, mut torn) = (Replay::new(&manifest.catalog), Vec::new());
     for (&number, &length) in found.range(manifest.catalog.min_wal..) {
         let path = path(number);
-        let file = fs::read(&path).map_err(|error| Error::from_io(&path, "reading", &error))?;
+        let file = fs::read(&path).map_err(|error| Error::from_read(&path, &error))?;
         // A sync covers all older files. One that RocksDB closed after a failed write is longer than what it recorded.
         let is_older = recorded.is_some_and(|recorded| number < recorded.number);
         let synced = required.get(&number).copied().unwrap_or(if is_older { length } else { 0 });

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::Error;
 use crate::health::Repair;
 
-const FILE: &str = "repair.json";
+pub const FILE: &str = "repair.json";
 /// Most repairs within [`WINDOW`]. A failing disk must not keep the leader sending snapshots.
 const REPAIRS_MAX: usize = 3;
 const WINDOW: SignedDuration = SignedDuration::from_hours(1);
@@ -29,12 +29,20 @@ pub struct RepairFile {
     pub last_known: LastKnown,
     /// The oldest first.
     repairs: Vec<Repair>,
+    /// The losses of files that were written again from memory, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    rewrites: Vec<Repair>,
 }
 
 impl RepairFile {
     /// Reads the file. Without a readable one the master is not repaired; its next start writes another.
     pub fn load(dir: &Path) -> Self {
-        std::fs::read(dir.join(FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+        Self::read(dir).unwrap_or_default()
+    }
+
+    /// Reads the file; `None` without a readable one.
+    pub fn read(dir: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
     }
 
     pub fn save(&self, dir: &Path) -> Result<(), Error> {
@@ -45,7 +53,25 @@ impl RepairFile {
     /// Replaces what is known of the cluster, and keeps the repairs.
     pub fn update(dir: &Path, last_known: LastKnown) -> Result<(), Error> {
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-        Self { last_known, ..Self::load(dir) }.write(dir)
+        let stored = Self::load(dir);
+        if last_known.is_older_than(&stored.last_known) {
+            return Ok(());
+        }
+        Self { last_known, ..stored }.write(dir)
+    }
+
+    /// Records in the file that lost files were written again. If the file itself is lost, `self` takes its place.
+    pub fn record_rewrite(self, dir: &Path, reason: String) -> Result<(), Error> {
+        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = Self::read(dir).unwrap_or(self);
+        file.rewrites.push(Repair { at: base::clock::now(), reason });
+        file.rewrites.drain(..file.rewrites.len().saturating_sub(KEPT_MAX));
+        file.write(dir)
+    }
+
+    /// The rewrites of the last day.
+    pub fn recent_rewrites(&self, now: Timestamp) -> Vec<Repair> {
+        self.rewrites.iter().filter(|rewrite| now.duration_since(rewrite.at).abs() < SHOWN_FOR).cloned().collect()
     }
 
     fn write(&self, dir: &Path) -> Result<(), Error> {

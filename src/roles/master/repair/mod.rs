@@ -1,7 +1,11 @@
 //! The repair of a master that has found its data damaged: it waits for the clearance of the others, sets the data aside,
 //! and starts empty. `consensus` finds the damage, makes the decision and refills the master.
+//!
+//! Files that are lost while the master runs are written again from memory instead (`keeper`).
 
 mod file;
+mod keeper;
+mod location;
 mod report;
 
 use std::path::Path;
@@ -16,6 +20,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 pub use self::file::RepairFile;
+pub use self::keeper::Keeper;
 pub use self::report::report;
 use crate::certificates::Certificates;
 use crate::{Error, Options, Record, folder, record};

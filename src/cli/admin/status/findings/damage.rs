@@ -11,6 +11,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     let damaged = seen.cluster.members.iter().filter_map(|member| Some(damaged(seen, member, seen.damage(member.id)?)));
     let mut found: Vec<Finding> = damaged.collect();
     found.extend(differing(seen));
+    found.extend(rewritten(seen));
     for (master, facts) in seen.answering() {
         let repairs = facts.health.as_ref().map_or(&[][..], |health| &health.repairs);
         let Some(last) = repairs.last() else { continue };
@@ -20,6 +21,21 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
             format!("Master {} was repaired{times} at {:.0}: {}.", master.name, last.at, last.reason),
             "Check its disk and memory (`journalctl -k`). The damaged files are in `data/damaged-*` of its data directory, \
              and can be deleted.",
+        ));
+    }
+    found
+}
+
+/// The masters that have written lost files again from memory.
+fn rewritten(seen: &Observation) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (master, facts) in seen.answering() {
+        let Some(last) = facts.health.as_ref().and_then(|health| health.rewrites.last()) else { continue };
+        found.push(Warning.finding(
+            "master-repaired",
+            format!("Master {} wrote lost files again from memory at {:.0} ({}).", master.name, last.at, last.reason),
+            "Exclude its data directory from clean-ups and from logrotate: `data/db/*.log` is part of the database. If no \
+             program has changed the files, check its disk. You can delete `data/damaged-*`.",
         ));
     }
     found

@@ -1,6 +1,7 @@
 //! Damage to real files of RocksDB, case by case: the folder is refused and unchanged, or it holds the expected writes.
 
 mod checksums;
+mod open_files;
 mod page_cache;
 mod template;
 

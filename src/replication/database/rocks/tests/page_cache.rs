@@ -80,3 +80,17 @@ fn snapshot_is_checked_from_the_disk_and_stays_out_of_the_page_cache() {
     assert_uncached(&disk, || path = storage.snapshots().commit(&path).unwrap());
     assert_uncached(&disk, || drop(fs::read(&path).unwrap()));
 }
+
+#[test]
+fn checks_of_an_open_database_read_cached_files_from_the_disk() {
+    require!(has_loop_devices(), "root and loop devices");
+    let disk = LoopDisk::mount(512).unwrap();
+    let (storage, rocks) = open_with_engine(&disk.point().join("data"));
+    write_rows(&storage);
+    assert_uncached(&disk, || (0..100).for_each(|_| storage.check_files().unwrap()));
+    rocks.flush(Family::Rows(Table::Objects));
+    for _pass in 0..2 {
+        storage.drop_cache();
+        assert_uncached(&disk, || assert_eq!(storage.rows().count(), usize::from(RECORDS)));
+    }
+}

@@ -1,0 +1,91 @@
+//! Where a master's directories were at its start. Tells an accident, which the master undoes, from a deliberate removal.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
+use crate::{Error, Options, record};
+
+/// The directories of a running master.
+pub struct Location {
+    dir: PathBuf,
+    config_file: Option<PathBuf>,
+    /// The master's directory, its data folder and its database. Each may be a mount point or a link.
+    folders: [Folder; 3],
+}
+
+struct Folder {
+    path: PathBuf,
+    /// The path without links.
+    target: PathBuf,
+    mount: u64,
+}
+
+impl Folder {
+    fn at(path: PathBuf) -> Result<Self, Error> {
+        let target = path.canonicalize().map_err(Error::file("resolve", &path))?;
+        let mount = mount_of(&target).map_err(Error::file("read", &path))?;
+        Ok(Self { path, target, mount })
+    }
+}
+
+impl Location {
+    /// The location of a master that has opened its database.
+    pub fn of(options: &Options) -> Result<Self, Error> {
+        let data = options.dir.join(record::DATA);
+        let folders = [Folder::at(options.dir.clone())?, Folder::at(data.clone())?, Folder::at(data.join("db"))?];
+        Ok(Self { dir: options.dir.clone(), config_file: options.config_file.clone(), folders })
+    }
+
+    /// Checks that the master may write its files here.
+    ///
+    /// # Errors
+    /// [`Error::DirectoryGone`] after a deliberate removal; [`Error::File`] if the check has failed.
+    pub fn check(&self) -> Result<(), Error> {
+        for folder in &self.folders {
+            if mount_of(&folder.target).map_err(Error::file("read", &folder.path))? != folder.mount {
+                return Err(Error::DirectoryGone { place: folder.path.clone(), how: "was unmounted or mounted over" });
+            }
+        }
+        let is_gone = |path: &Path| matches!(path.try_exists(), Ok(false));
+        if is_gone(&self.dir.join(record::FILE)) && self.config_file.as_deref().is_some_and(is_gone) {
+            let how = "was moved or deleted together with the configuration file";
+            return Err(Error::DirectoryGone { place: self.dir.clone(), how });
+        }
+        Ok(())
+    }
+
+    /// Creates the master's directory and its data folder, if they were lost by accident.
+    ///
+    /// # Errors
+    /// As [`Location::check`].
+    pub fn prepare(&self) -> Result<(), Error> {
+        self.check()?;
+        let [own, data, _database] = &self.folders;
+        for folder in [own, data] {
+            // The first attempt fails for a link whose target was deleted.
+            base::files::create_private_folder(&folder.path)
+                .or_else(|_| base::files::create_private_folder(&folder.target))
+                .map_err(|error| Error::file("create", &folder.path)(error.source))?;
+        }
+        Ok(())
+    }
+}
+
+/// The mount that has `path`, or would have it once it is created. Before Linux 5.8, its device.
+fn mount_of(path: &Path) -> io::Result<u64> {
+    for ancestor in path.ancestors() {
+        let mount = match statx(CWD, ancestor, AtFlags::empty(), StatxFlags::MNT_ID) {
+            Ok(found) if found.stx_mask & StatxFlags::MNT_ID.bits() != 0 => Ok(found.stx_mnt_id),
+            Ok(_) | Err(rustix::io::Errno::NOSYS) => fs::metadata(ancestor).map(|found| found.dev()),
+            Err(errno) => Err(errno.into()),
+        };
+        if !matches!(&mount, Err(error) if error.kind() == ErrorKind::NotFound) {
+            return mount;
+        }
+    }
+    Err(ErrorKind::NotFound.into())
+}
