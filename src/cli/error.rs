@@ -30,13 +30,15 @@ pub enum Error {
     },
     /// A port that is in use, or an address that is not this machine's.
     #[error(
-        "failed to listen on {address} for {what}: {source}; stop the process that uses the port, or choose another address"
+        "failed to listen on {address} for {what}: {source}; {}", base::listen::remedy(.source, .address, .setting)
     )]
     Listen {
         /// What would be served there.
         what: &'static str,
         /// The address.
         address: std::net::SocketAddr,
+        /// The key or flag that the address comes from.
+        setting: &'static str,
         /// What the system said.
         source: std::io::Error,
     },

@@ -35,8 +35,8 @@ const STACK_BYTES: usize = 8 << 20;
 /// a second keep every thread of an earlier burst alive, each with its stack and its heap.
 const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
-/// Exit code of a master that was removed, has diverged or is a clone: its service is not to be started again
-/// (config/barque-master.service).
+/// Exit code of a master that was removed, has diverged or is a clone, and of the clone of a node: its service is not
+/// to be started again (config/barque-master.service, config/barque-node.service).
 const NO_RESTART: u8 = 3;
 
 /// Exit code of `barque why` and `barque plan` with problems, so that scripts can tell them from a failure to ask.
@@ -72,6 +72,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
             match error {
                 Error::Usage(_) => ExitCode::from(2),
                 Error::Master(error) if error.forbids_restart() => ExitCode::from(NO_RESTART),
+                Error::Node(node::Error::Cloned { .. }) => ExitCode::from(NO_RESTART),
                 _ => ExitCode::FAILURE,
             }
         }

@@ -13,7 +13,7 @@ const HEAD: &str = "\
 The same text is in `barque COMMAND --help` and `man barque`. Configuration files are described in [configuration.md](configuration.md).
 
 Commands exit with 0 on success, 1 on failure and 2 on invalid usage. `barque master` exits with 3 when it must not be restarted: it was
-removed from the cluster, its log has diverged, or it is a clone.
+removed from the cluster, its log has diverged, or it is a clone. So does `barque node` on a clone.
 
 | Command | Purpose |
 |---|---|

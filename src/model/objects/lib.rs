@@ -19,6 +19,7 @@ mod kinds;
 pub mod lifecycle;
 pub mod managed_fields;
 pub mod merge_schema;
+pub mod node_claims;
 pub mod object;
 pub mod patch;
 pub mod pod_phase;

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use objects::node_claims::Location;
+
 /// Why a node does not run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -19,6 +21,27 @@ pub enum Error {
         /// This node's data folder.
         dir: PathBuf,
     },
+    /// This machine has a copy of another machine's data directory. Its agent must not be restarted.
+    #[error(
+        "node {name:?} is already running on another machine, at {}, of which this one is a clone. To add this machine as \
+         a new node, run `barque leave` here and then `barque join TOKEN --name NAME`; without systemd, empty {} and start \
+         with a new token and another name. If the other machine is gone for good, {takeover} and start the agent again",
+        original.address,
+        dir.display()
+    )]
+    Cloned {
+        /// The node's name.
+        name: String,
+        /// Where the node runs.
+        original: Box<Location>,
+        /// This machine's data directory.
+        dir: PathBuf,
+        /// The step that lets this machine take the node over.
+        takeover: String,
+    },
+    /// Another process has locked the data directory.
+    #[error("another agent is running in {}: stop it, or choose another data directory", .0.display())]
+    DirectoryInUse(PathBuf),
     /// A join answer without what a node needs.
     #[error("the join response is missing {0}: check that the cluster runs the same release")]
     JoinAnswer(&'static str),

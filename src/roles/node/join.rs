@@ -142,6 +142,10 @@ impl Joining<'_> {
             first_start::check_agent_folder(self.dir, &agent_folder(self.dir), &record.cluster)?;
             let client = client_key.complete(text("certificate")?)?;
             let serving = serving_key.complete(text("servingCertificate")?)?;
+            remove_keys(
+                &["client.json", "serving.json"]
+                    .map(|file| agent::StoredCertificate::previous_file(&self.dir.join(file))),
+            );
             serving.save(&self.dir.join("serving.json"))?;
             client.save(&self.dir.join("client.json"))?;
             // A node that joins again has those of before.

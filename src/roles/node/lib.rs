@@ -3,18 +3,19 @@
 //! Not here: the command line, the log and systemd (`cli`).
 
 mod assembly;
+mod clones;
 mod error;
 mod failover;
 mod folder;
 pub mod hollow;
 pub mod join;
-mod name;
 mod pressure;
 mod rejoin;
 mod relocation;
 mod run;
 mod settings;
 
+pub use clones::is_clone;
 pub use error::Error;
 pub use folder::{agent_folder, sim_folder, was_simulated};
 pub use relocation::relocate;

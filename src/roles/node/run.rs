@@ -16,9 +16,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
 use crate::assembly::{Access, Node, open_runtime};
+use crate::clones::{self, NodeClaim};
 use crate::folder::agent_folder;
 use crate::join::{Issuer, Joining, Record, known};
-use crate::{Error, Settings, name};
+use crate::{Error, Settings};
 
 /// How long a node that has run before delays its readiness for the registration. The machine's boot waits for it, and must
 /// finish without a master too.
@@ -52,6 +53,7 @@ pub fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> BoxFuture<
             Some(record) => (record, false),
             None => (enrol(&settings).await?, true),
         };
+        let _lock = clones::lock(&settings.dir)?;
         let has_run_before = !is_enrolled && agent_folder(&settings.dir).exists();
         let runtime = open_runtime(&settings, &record).await?;
         let may_simulate = settings.runtime == RuntimeChoice::Auto;
@@ -70,11 +72,22 @@ pub fn run(settings: Settings, mut signals: Signals, hooks: Hooks) -> BoxFuture<
         }
         let (name, mut is_stopping) = (record.name.clone(), false);
         let outcome = Box::pin(async {
+            clones::check_not_refused(&settings, &name)?;
+            check_ports(&settings)?;
             let record = if is_enrolled { record } else { enrol(&settings).await? };
             let signals = (&mut signals, power);
             Box::pin(run_agent(&settings, record, runtime.clone(), &guard, signals, hooks, &mut is_stopping)).await
         })
         .await;
+        if let Err(Error::Cloned { original, .. }) = &outcome
+            && let Some(record) = known(&settings.dir)?
+        {
+            let client = Node::assemble(&settings, &record, runtime.clone())?.client;
+            Box::pin(clones::withdraw(&settings, &record, original, &*runtime, &client)).await;
+            // The node's Lease belongs to the other machine.
+            Box::pin(guard.finish(None, &name)).await;
+            return outcome;
+        }
         // A supervisor restarts an agent that has failed, but not one that it was stopping.
         if outcome.is_err() && !is_stopping && signals.next().now_or_never().is_none() {
             return outcome;
@@ -100,11 +113,17 @@ async fn run_agent(
     loop {
         let mut node = Node::assemble(settings, &record, Arc::clone(&runtime))?;
         node.options.failover = Some(Arc::clone(guard));
-        let claiming = name::claim(&node.client, &record.name, settings.address, &settings.dir, settings.join_deadline);
-        tokio::select! {
-            claimed = claiming => claimed?,
+        let mut claim = NodeClaim::new(settings, Arc::clone(&node.client), &record.name);
+        let rejoined = tokio::select! {
+            claimed = Box::pin(claim.acquire()) => claimed.map(|()| None)?,
+            joined = Box::pin(node.access.rejoin(settings, &record).when_locked_out()) => Some(joined),
             _ = signals.next() => return Ok(()),
+        };
+        if let Some(joined) = rejoined {
+            record = joined;
+            continue;
         }
+        let clone_signs = node.options.clone_signs.subscribe();
         let mut registered = node.options.registered.subscribe();
         base::task::spawn("readiness", async move {
             if registered.wait_for(|is| *is).await.is_ok() {
@@ -117,6 +136,8 @@ async fn run_agent(
         let mut running = agent::run(node.options, node.runtime, node.client, node.tls, shutdown.stopping());
         let rejoined = tokio::select! {
             outcome = &mut running => return Ok(outcome?),
+            // The agent is dropped, because an orderly stop would write to the other machine's Node.
+            refusal = Box::pin(claim.defend(clone_signs)) => return Err(refusal),
             joined = Box::pin(node.access.rejoin(settings, &record).when_locked_out()) => Some(joined),
             signal = signals.next() => {
                 info!(signal, "received a signal to stop");
@@ -179,12 +200,12 @@ async fn run_agent(
     }
 }
 
-/// Checks that the ports are free, before a use of the join token is counted; the agent binds them later.
+/// Checks that the ports are free, before a use of the join token is counted or the Node is claimed; the agent binds them later.
 fn check_ports(settings: &Settings) -> Result<(), Error> {
-    let agent = ("the agent", SocketAddr::new(settings.address, settings.port));
-    let gateway = settings.gateway.map(|address| ("the gateway", address));
-    for (what, address) in std::iter::once(agent).chain(gateway) {
-        TcpListener::bind(address).map_err(|source| agent::Error::Listen { what, address, source })?;
+    let address = SocketAddr::new(settings.address, settings.port);
+    TcpListener::bind(address).map_err(agent::Error::agent_port(address))?;
+    if let Some(address) = settings.gateway {
+        TcpListener::bind(address).map_err(agent::Error::gateway_port(address))?;
     }
     Ok(())
 }

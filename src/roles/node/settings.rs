@@ -26,6 +26,8 @@ const MASTER_CONFIG: &str = "/etc/barque/master.yaml";
 /// The settings of a node: its configuration, checked and with all defaults.
 pub struct Settings {
     pub(crate) name: String,
+    /// False if `name` is the host name by default.
+    pub(crate) is_name_configured: bool,
     pub(crate) dir: PathBuf,
     pub(crate) masters: Vec<String>,
     pub(crate) token: Option<JoinToken>,
@@ -96,6 +98,7 @@ impl Settings {
             "no masters configured: pass --masters HOST:PORT,HOST:PORT,HOST:PORT, or set `masters` in the configuration".into(),
         ));
         }
+        let is_name_configured = file.name.is_some();
         let name = match file.name {
             Some(name) => name,
             None => host_name()?,
@@ -110,6 +113,7 @@ impl Settings {
         check_sysctls(&file.allowed_unsafe_sysctls)?;
         Ok(Self {
             name,
+            is_name_configured,
             dir,
             masters,
             token,

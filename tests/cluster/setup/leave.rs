@@ -163,3 +163,32 @@ fn revoked_node_that_installs_a_kubeconfig_is_only_told_to_join_again() {
     assert!(!install.stderr.contains("--admin-name"), "that works only on a master: {}", install.stderr);
     install.refused("must join again with a new token");
 }
+
+#[test]
+fn clone_of_a_master_with_a_node_leaves_and_joins_without_harm_to_its_original() {
+    require!(is_supported(), "{REQUIREMENTS}");
+    require!(precondition::kubectl().is_some(), "kubectl");
+    let lan = Lan::new();
+    let original = lan.host(1, "alpha");
+    let clone = lan.host(2, "alpha");
+    original.barque(&["init"]).ok();
+    original.sh("sed -i '/^runtime:/d' /etc/barque/node.yaml; echo 'runtime: sim' >>/etc/barque/node.yaml").ok();
+    original.sh("systemctl stop barque-node barque-master; tar -C / -cf /run/disk etc/barque var/lib/barque").ok();
+    original.sh("systemctl start barque-master barque-node").ok();
+    until("the pod is created", || kubectl(&original, "run p --image=sim").code == Some(0));
+    kubectl(&original, "wait --for=condition=Ready pod/p --timeout=60s").ok();
+
+    std::fs::copy(original.path("/run/disk"), clone.path("/run/disk")).unwrap();
+    clone.sh("tar -C / -xf /run/disk && sed -i 's/192.0.2.1/192.0.2.2/g' /etc/barque/*.yaml").ok();
+    for unit in ["barque-master", "barque-node"] {
+        clone.sh(&format!("systemctl start --no-block {unit}")).ok();
+        until("the refusal", || clone.sh(&format!("systemctl show {unit}")).ok().contains("ActiveState=failed"));
+    }
+    assert!(clone.barque(&["leave"]).ok().contains("The cluster was not changed"));
+    assert_clean(&clone);
+    let token = token_in(&original.barque(&["token", "create", "--role", "node", "--print-join-command"]).ok());
+    clone.barque(&["join", &token, "--name", "beta"]).ok();
+    kubectl(&original, "wait --for=condition=Ready node/alpha node/beta pod/p").ok();
+    assert!(!kubectl(&original, "get nodes").ok().contains("SchedulingDisabled"));
+    clone.barque(&["leave"]).ok();
+}

@@ -47,6 +47,8 @@ pub struct Departure {
     node: Option<OwnNode>,
     /// The name of its node, unless another machine has taken that over.
     node_name: Option<String>,
+    /// Whether the machine has a copy of the node and the kubeconfig of another.
+    is_clone: bool,
 }
 
 /// A member of the Raft group, as in a master's status.
@@ -102,11 +104,14 @@ impl Departure {
                 Err(error) => return Err(failed(error)),
             }
         }
+        let is_clone = member.node.as_ref().is_some_and(|own| node::is_clone(&own.dir));
         let (node, node_name) = match member.node.as_ref().and_then(|node| node.record.as_ref()) {
-            Some(record) => quorum::guard(&client, own_node(&client, &record.name)).await.map_err(failed)?,
-            None => (None, None),
+            Some(record) if !is_clone => {
+                quorum::guard(&client, own_node(&client, &record.name)).await.map_err(failed)?
+            }
+            _ => (None, None),
         };
-        Ok(Self { client, master, node, node_name })
+        Ok(Self { client, master, node, node_name, is_clone })
     }
 
     /// The addresses of the masters.
@@ -172,6 +177,7 @@ impl Departure {
         let installed = revoke::certificate_in(Path::new(machine::KUBECONFIG)).ok();
         if let Some(own) = installed.filter(|own| own.groups.iter().any(|it| it == names::GROUP_ADMINISTRATORS))
             && kubeconfig::member::installed_id().is_some()
+            && !self.is_clone
         {
             notes.push(match revoke::on_departure(&self.client, Target::Certificate(own)).await {
                 Ok(_) => format!(
@@ -239,11 +245,19 @@ async fn own_node(client: &Client, name: &str) -> Result<(Option<OwnNode>, Optio
         found => decode(found?, "the Node")?,
     };
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    if is_of_another_machine(&node, boot.trim(), |address| UdpSocket::bind((address, 0)).is_ok()) {
+    // The copy of a running VM has the boot id of its original, which alone can keep the Node ready.
+    let has_agent = systemd::state(systemd::NODE).await?.active_state == "active";
+    let boot = if !has_agent && has_ready_agent(&node) { "" } else { boot.trim() };
+    if is_of_another_machine(&node, boot, |address| UdpSocket::bind((address, 0)).is_ok()) {
         return Ok((None, None));
     }
     let own = OwnNode { name: name.to_owned(), uid: node.metadata.uid, workloads: drain::survey(client, name).await? };
     Ok((Some(own), Some(name.to_owned())))
+}
+
+fn has_ready_agent(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.reason.as_deref() == Some("KubeletReady"))
 }
 
 /// Whether a Node reports both another boot and an address that this machine lacks, as a replacement or a clone's original does.

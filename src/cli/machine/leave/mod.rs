@@ -114,6 +114,12 @@ async fn check(
     if journal.detached {
         return Ok((None, Vec::new()));
     }
+    // A master that runs here is a member, even if the node is a clone.
+    if journal.member.node.as_ref().is_some_and(|own| node::is_clone(&own.dir))
+        && systemd::state(systemd::MASTER).await?.active_state != "active"
+    {
+        return Ok((None, vec!["The cluster was not changed: this machine has a copy of another one's data.".into()]));
+    }
     progress.begin("check the cluster");
     let departure = match Box::pin(Departure::examine(&journal.member, &journal.masters)).await {
         Ok(departure) => departure,

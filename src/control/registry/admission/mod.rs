@@ -25,6 +25,7 @@ use objects::lifecycle::{DeleteOptions, Propagation};
 use serde_json::{Value, json};
 use state::{State, Stored};
 
+use crate::custom_resources::crd;
 use crate::{Target, Writer, errors};
 use dispatcher::{Dispatcher, Notes};
 use webhooks::Rounds;
@@ -281,6 +282,7 @@ impl Write<'_> {
         }
         let (user, options) = (user(self.writer), self.options(self.operation()));
         let request = self.request(&user, &options);
+        self.writer.add_warnings(crd::check_paths(request.kind, object, self.state)?);
         self.writer.add_warnings(::admission::validate(&request, object)?);
         let calls = self.dispatcher(request);
         let outcome = calls.validate(object).await;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use identity::{Caller, node_labels};
 use objects::Status;
 use objects::lifecycle::{DeleteOptions, Propagation};
+use objects::node_claims::Claims;
 use serde_json::Value;
 use state::Stored;
 
@@ -217,6 +218,13 @@ fn is_alive_elsewhere(old: &Value, new: &Value) -> bool {
         && differs("/status/addresses")
         // Some addresses are reported only once the node's router exists again.
         && !own_ips(old).any(|known| own_ips(new).any(|address| address == known))
+        && !is_from_senior_machine(old, new)
+}
+
+/// Whether the update has the address of the senior claim, as when a machine takes its Node back from a clone.
+fn is_from_senior_machine(old: &Value, new: &Value) -> bool {
+    let senior = Claims::of(old).senior().map(|location| location.address.to_string());
+    senior.is_some_and(|senior| own_ips(new).any(|address| *address == senior))
 }
 
 /// A node's internal addresses, and its loopback address, which a node of a local cluster lists as external.

@@ -82,6 +82,7 @@ async fn renew(context: &Context, owner: &str, seconds: i64) -> Result<(), Error
     let deadline = renewal_interval(context).map_or(LEASE_INTERVAL, |interval| interval.max(DEADLINE_MIN));
     match write(context, owner, seconds, deadline).await {
         Err(error) if error.is_conflict() || error.is_not_found() => {
+            context.options.clone_signs.send_modify(|signs| signs.lease_conflicts += 1);
             tokio::time::timeout(deadline, context.floor.verify(&context.client)).await.map_err(|_| error)??;
             write(context, owner, seconds, deadline).await
         }

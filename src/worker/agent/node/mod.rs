@@ -3,6 +3,7 @@
 mod annotations;
 mod announcement;
 mod authorities;
+mod clone_signs;
 mod epoch;
 mod heartbeat;
 mod lease;
@@ -12,6 +13,7 @@ mod status;
 mod usage_report;
 
 pub use announcement::announce_restart;
+pub use clone_signs::CloneSigns;
 pub(crate) use epoch::save_epoch;
 pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;

@@ -3,8 +3,8 @@
 
 use super::annotations;
 use super::status::{
-    NodeFacts, NodeProblems, VERSION, acknowledged_until, extended_resource_changes, is_marked_unreachable,
-    rollback_message,
+    NodeFacts, NodeProblems, VERSION, acknowledged_number, acknowledged_until, extended_resource_changes,
+    is_marked_unreachable, rollback_message,
 };
 use crate::context::Context;
 use crate::data_folder::STOP;
@@ -15,6 +15,7 @@ use crate::status_patch::CONTENT_TYPE;
 use base::{Backoff, Stopping, blocking};
 use client::{Call, Error, ListWatch, PatchKind, Reflector, RevisionFloor};
 use http::Method;
+use objects::node_claims::Claims;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -55,11 +56,16 @@ pub(crate) async fn keep_registered(
     let mut written_version = Value::Null;
     // The version of the Node in the reflector before the last write.
     let mut handled_version = Value::Null;
+    // Whether a clone may have written the status since this agent did.
+    let mut is_disputed = false;
     loop {
         let runtime = context.runtime_cache.snapshot().error.clone();
         let connected = network.borrow_and_update().connected().filter(|_| is_real);
         let seen = reflector.get(&facts.options.node);
         if let Some(node) = seen.as_deref() {
+            if context.options.clone_signs.send_if_modified(|signs| signs.observe(node)) {
+                is_disputed |= Claims::of(node).has_refusals();
+            }
             stop_unknown_pods(&context, node).await;
         }
         let problems = NodeProblems {
@@ -97,11 +103,12 @@ pub(crate) async fn keep_registered(
         let seen_version = seen.as_deref().map_or(&Value::Null, |node| &node["metadata"]["resourceVersion"]);
         let resources_changed = *seen_version != handled_version
             && seen.as_deref().is_some_and(|node| !extended_resource_changes(&node["status"]).is_empty());
-        if due || missing || marked || resources_changed {
+        if due || is_disputed || missing || marked || resources_changed {
             match stopping.unless(Box::pin(write(&context, &facts, &state.0))).await {
                 None => return,
                 Some(Ok(node)) => {
                     pause.reset();
+                    is_disputed = false;
                     context.volumes.set_listed(facts.volumes_in_use.clone());
                     if state.0.shutdown.is_some() {
                         context.shutdown.record_announcement(&facts.volumes_in_use);
@@ -187,7 +194,9 @@ fn has_running_sandbox(context: &Context) -> bool {
 /// that is deleted and registered again has no annotations.
 fn unacknowledged_rollback(context: &Context, node: Option<&Value>) -> Option<String> {
     if let Some(until) = node.and_then(acknowledged_until) {
-        context.floor.acknowledge(until);
+        let now = u64::try_from(base::clock::now().as_second()).unwrap_or(0);
+        let number = context.floor.seen().rollback.map_or(0, |rollback| rollback.number);
+        context.floor.acknowledge(acknowledged_number(until, number, now));
     }
     context.floor.seen().rollback.and_then(rollback_message)
 }

@@ -192,6 +192,14 @@ pub(crate) fn acknowledged_until(node: &Value) -> Option<u64> {
     node["metadata"]["annotations"][ACKNOWLEDGED].as_str()?.parse().ok()
 }
 
+/// The highest number of a rollback that an acknowledgement of the time `until` covers. A rollback that was numbered while
+/// the clock was ahead is covered by any recent one.
+pub(crate) fn acknowledged_number(until: u64, rollback: u64, now: u64) -> u64 {
+    const RECENT_SECONDS: u64 = 300;
+    let is_ahead = rollback > now + RECENT_SECONDS;
+    if is_ahead && until.abs_diff(now) <= RECENT_SECONDS { rollback } else { until }
+}
+
 /// The message about a rollback; `None` once it is acknowledged.
 pub(crate) fn rollback_message(rollback: Rollback) -> Option<String> {
     let at = Timestamp::from_second(i64::try_from(rollback.number).unwrap_or(0)).unwrap_or_default();
@@ -333,6 +341,13 @@ mod tests {
             machine: ("m".into(), "b".into()),
             volumes_in_use: BTreeSet::new(),
         }
+    }
+
+    #[test]
+    fn rollback_numbered_by_a_clock_that_was_ahead_can_be_acknowledged() {
+        assert_eq!(acknowledged_number(9_990, 1_000_000, 10_000), 1_000_000);
+        assert_eq!(acknowledged_number(5_000, 1_000_000, 10_000), 5_000);
+        assert_eq!(acknowledged_number(9_990, 9_995, 10_000), 9_990);
     }
 
     #[test]

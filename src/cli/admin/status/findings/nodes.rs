@@ -55,6 +55,13 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
             let message = format!("Node {name} has disk pressure: {message}.");
             found.push(Warning.finding("node-disk-pressure", message, remedy));
         }
+        if let Some(address) = &node.refused_clone {
+            found.push(Warning.finding(
+                "node-clone-refused",
+                format!("A clone of node {name} at {address} was refused, and runs no pods."),
+                "On the clone, run `barque leave`, and then `barque join TOKEN --name NAME` with another name.",
+            ));
+        }
         if let Some(message) = &node.unknown_pods {
             found.push(Warning.finding("unknown-pods", format!("Node {name}: {message}."), format!("See {describe}.")));
         }
