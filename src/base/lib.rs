@@ -13,6 +13,7 @@ mod error;
 pub mod files;
 pub mod host;
 pub mod keyed_metrics;
+pub mod listen;
 pub mod log_limit;
 pub mod metrics;
 pub mod mountinfo;

@@ -252,8 +252,8 @@ fn cloned_disk_cannot_run_as_a_second_node() {
     let mut first = site.node("first", "127.0.0.73", &token, "60", Some("boot-a"));
     site.ready("127.0.0.73");
 
-    let mut clone = site.node("clone", "127.0.0.74", &token, "2", Some("boot-b"));
-    assert_eq!(clone.wait().code(), Some(1));
+    let mut clone = site.node("clone", "127.0.0.74", &token, "60", Some("boot-b"));
+    assert_eq!(clone.wait().code(), Some(3));
     let log = clone.log();
     let last = log.lines().last().unwrap_or_default();
     assert!(last.contains("\"n1\" is already running on another machine") && last.contains("127.0.0.73"), "{log}");
@@ -262,6 +262,9 @@ fn cloned_disk_cannot_run_as_a_second_node() {
 
     // The first one is gone for good, and its disk lives on in another machine.
     first.kill();
+    let refusal = disk("clone").join("refused.json");
+    assert!(last.contains(&format!("delete {}", refusal.display())), "{log}");
+    std::fs::remove_file(refusal).expect("a file");
     let mut clone = site.node("clone", "127.0.0.74", &token, "60", Some("boot-b"));
     site.ready("127.0.0.74");
     clone.stop();

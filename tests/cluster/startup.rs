@@ -51,6 +51,25 @@ fn node(folder: &Path, change: &Value) -> PathBuf {
 }
 
 #[test]
+fn start_names_the_setting_when_no_interface_has_the_address() {
+    const MISSING: &str = "192.0.2.77:7000";
+    let folder = tempfile::tempdir().unwrap();
+    let check = |arguments: &[&str], setting: &str| {
+        refused(folder.path(), arguments, 1, &["no interface of this machine has the address 192.0.2.77", setting]);
+    };
+    let place = Place::make(folder.path(), "m", "127.0.0.1", None);
+    for (own, key) in [(&place.api, "`api.listen`"), (&place.peers, "`peers.listen`")] {
+        place.edit(own, MISSING);
+        check(&place.arguments(), key);
+        place.edit(MISSING, own);
+    }
+    for (change, key) in [(json!({"address": "192.0.2.77"}), "`address`"), (json!({"gateway": MISSING}), "`gateway`")] {
+        check(&["node", "--config", node(folder.path(), &change).to_str().unwrap()], key);
+    }
+    check(&["gateway", "--masters", &place.api, "--listen", MISSING], "--listen");
+}
+
+#[test]
 fn start_fails_with_the_address_when_a_port_is_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let held = TcpListener::bind("127.0.0.1:0").unwrap();

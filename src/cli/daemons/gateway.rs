@@ -66,6 +66,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
     let listener = TcpListener::bind(args.listen).await.map_err(|source| Error::Listen {
         what: "the gateway",
         address: args.listen,
+        setting: "--listen",
         source,
     })?;
     info!(listen = %args.listen, masters = ?names, "gateway is listening");

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use explain::summaries::Workload;
 use explain::{Cause, Finding, ObjectRef};
 use k8s_openapi::api::core::v1::Service;
+use objects::kind;
 use state::State;
 
-use crate::creators::selector_is_misspelt;
+use crate::creators::{is_part_of, selector_is_misspelt};
 use crate::plan::{Action, Plan, Tool};
 
 /// Moves findings to the warnings, and drops those that a dependency explains. `state` is the result of the change.
@@ -21,6 +22,14 @@ pub(crate) fn separate(state: &State, plan: &mut Plan) {
             || !plan.dependencies.iter().any(|one| finding.affected.contains(&one.object))
     });
     plan.warnings = plan.findings.extract_if(.., |finding| change.completes_with(finding)).collect();
+    let unmatched = plan.warnings.iter().filter(|finding| finding.cause == Cause::SelectorMatchesNothing);
+    for service in unmatched.flat_map(|finding| &finding.affected).filter(|object| object.resource == "services") {
+        if let Some(resource) = change.selected_resource(service) {
+            plan.notes.push(format!(
+                "{service} is assumed to get its pods from the operator of {resource}, which the plan did not find."
+            ));
+        }
+    }
 }
 
 struct Change<'a> {
@@ -58,9 +67,24 @@ impl Change<'_> {
                 let is_for_discovery =
                     spec.cluster_ip.as_deref() == Some("None") && !self.actions.keys().any(is_neighbor);
                 let is_misspelt = selector_is_misspelt(self.state, &name.namespace, &spec.selector?);
-                Some(is_new && !is_misspelt && (self.is_chart || is_for_discovery))
+                let is_for_operator = self.selected_resource(name).is_some();
+                Some(is_new && !is_misspelt && (self.is_chart || is_for_discovery || is_for_operator))
             }
             _ => None,
         }
+    }
+
+    /// The custom resource of the change whose kind and name are in the selector of a Service. Its operator may be
+    /// installed later, or run outside the cluster.
+    fn selected_resource(&self, service: &ObjectRef) -> Option<&ObjectRef> {
+        let selector = self.state.get(&service.key())?.decode::<Service>().ok()?.spec?.selector?;
+        self.actions.keys().copied().find(|object| {
+            let kind_name = object.kind.to_lowercase();
+            kind::by_resource(&object.key().resource).is_none()
+                && (object.namespace.is_empty() || object.namespace == service.namespace)
+                && self.state.get(&object.key()).is_some()
+                && selector.values().any(|value| is_part_of(&object.name, value))
+                && selector.keys().chain(selector.values()).any(|text| text.to_lowercase().contains(&kind_name))
+        })
     }
 }

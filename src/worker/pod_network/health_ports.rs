@@ -118,11 +118,14 @@ async fn tell(
         Question::Node => None,
     };
     let Some(service) = service else { return true };
+    let remedy = match error.kind() {
+        io::ErrorKind::AddrNotAvailable => "No interface has that address: correct the node's key `address`".to_owned(),
+        _ => format!("Find the process that uses the port: ss -lntp sport = {}", address.port()),
+    };
     let message = format!(
         "Node {} failed to bind health-check port {address} ({error}), so load balancers treat it as having no \
-         endpoints. Find the process that uses the port: ss -lntp sport = {}",
-        context.node,
-        address.port()
+         endpoints. {remedy}",
+        context.node
     );
     report(context, &service.namespace, &service.name, "FailedToStartServiceHealthcheck", message).await
 }

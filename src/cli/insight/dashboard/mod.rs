@@ -33,7 +33,7 @@ pub async fn run(args: DashboardArgs) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(args.kubeconfig))?;
     let mut signals = base::shutdown::signals()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
-    let failed = |source| Error::Listen { what: "the dashboard", address, source };
+    let failed = |source| Error::Listen { what: "the dashboard", address, setting: "--port", source };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     let server = Arc::new(Server::new(client, Gate::new()));

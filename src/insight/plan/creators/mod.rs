@@ -10,3 +10,4 @@ mod words;
 
 pub(crate) use actor::{Actor, roles};
 pub(crate) use search::{Creator, Creators, selector_is_misspelt};
+pub(crate) use words::is_part_of;

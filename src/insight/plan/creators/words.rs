@@ -34,7 +34,7 @@ impl Words {
 }
 
 /// Whether `part` is `name`, or stands in it between dashes or dots.
-pub(super) fn is_part_of(part: &str, name: &str) -> bool {
+pub(crate) fn is_part_of(part: &str, name: &str) -> bool {
     let delimited = |text: &str| format!("-{}-", text.replace('.', "-"));
     delimited(name).contains(&delimited(part))
 }

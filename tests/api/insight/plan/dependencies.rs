@@ -166,3 +166,17 @@ fn volumes(site: &Site) {
         assert_eq!(verdict(site, &[], &users), "fails claim-unbound", "{mode}");
     }
 }
+
+#[test]
+fn service_for_a_custom_resource_without_an_operator_is_a_warning() {
+    let site = Site::start(1, 1, "sim");
+    site.apply(&[definition("Monitor")]);
+    site.kubectl("wait --for=condition=Established crd/monitors.example.com --timeout=60s");
+    for (app, instance, expected) in
+        [("monitor", "main", "warns"), ("monitor", "mian", "fails"), ("web", "main", "fails")]
+    {
+        let front = with(service("front", app, &json!(80)), &json!({"selector": {"instance": instance}}));
+        let found = verdict(&site, &[custom("Monitor", "main", &json!({}))], &[front]);
+        assert_eq!(found, format!("{expected} selector-matches-nothing"), "{app} {instance}");
+    }
+}
