@@ -183,7 +183,10 @@ impl Token {
 
     pub(crate) async fn renew_if_due(self: &Arc<Self>) -> Result<(), Error> {
         let (turn, now) = (Arc::clone(&self.renewing).lock_owned().await, base::clock::now());
-        let is_due = |it: &Current| it.expires.is_some_and(|expires| now >= expires.max(it.issued + RENEWAL_PAUSE));
+        // A token from the future shows that the clock was set back.
+        let is_due = |it: &Current| {
+            it.expires.is_some_and(|expires| now < it.issued || now >= expires.max(it.issued + RENEWAL_PAUSE))
+        };
         if !is_due(&self.current()) {
             return Ok(());
         }
@@ -224,6 +227,9 @@ mod tests {
         token.mark_refused();
         token.renew_if_due().await.unwrap();
         assert_eq!(token.header().unwrap(), second);
+        token.current().issued += Duration::from_secs(100_000_000);
+        token.renew_if_due().await.unwrap();
+        assert_ne!(token.header().unwrap(), second, "the clock was set back");
     }
 
     #[test]

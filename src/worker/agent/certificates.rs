@@ -1,5 +1,8 @@
 //! The agent's certificates, renewed before they expire by CertificateSigningRequests that the cluster approves
 //! automatically.
+//!
+//! A certificate that is issued while clocks are wrong is invalid after their correction, and the node could not ask for
+//! another. So the agent keeps the previous one, and goes back to it.
 
 use crate::limits::{CERTIFICATE_DEADLINE, CERTIFICATES_CHECK_MAX, CERTIFICATES_RETRY};
 use base::{Backoff, Stopping};
@@ -7,13 +10,19 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::Client;
 use identity::{CaBundle, Credential, KeyRequest, ReloadableCert, ReloadableTrust, signers};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+
+/// How far the node's clock may lag, as by a wrong time zone, without a new certificate counting as misdated.
+const SKEW_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The certificates of an agent.
 #[derive(Debug, Clone)]
@@ -74,6 +83,44 @@ pub struct StoredCertificate {
     pub file: PathBuf,
 }
 
+impl StoredCertificate {
+    /// The file with the certificate that was in `file` before.
+    pub fn previous_file(file: &Path) -> PathBuf {
+        file.with_extension("previous")
+    }
+
+    /// Saves and uses `credential`, and keeps the present one as the previous.
+    async fn replace(&self, credential: Credential) -> Result<(), String> {
+        let stored = self.clone();
+        base::blocking(move || {
+            stored.certificate.credential().save(&Self::previous_file(&stored.file))?;
+            // Saved first: after a crash the old certificate is still valid, but the new one would be lost.
+            credential.save(&stored.file)?;
+            stored.certificate.replace(credential)
+        })
+        .await
+    }
+
+    /// Goes back to the previous certificate if only that one is valid at `now`, and returns whether it did.
+    async fn revert_if_misdated(&self, issuers: &str, now: Timestamp) -> Result<bool, String> {
+        if is_plausible(&self.certificate.credential(), now) {
+            return Ok(false);
+        }
+        let file = Self::previous_file(&self.file);
+        match base::blocking(move || Credential::load(&file)).await? {
+            Some(previous) if previous.check_dates(now).is_ok() && is_of_newest(&previous, issuers) => {
+                self.replace(previous).await.map(|()| true)
+            }
+            _ => Ok(false),
+        }
+    }
+}
+
+/// Whether a certificate is valid at `now`, or will be soon.
+fn is_plausible(credential: &Credential, now: Timestamp) -> bool {
+    now <= credential.not_after() && credential.not_before() <= now.checked_add(SKEW_MAX).unwrap_or(now)
+}
+
 /// Renews both certificates until `stopping`: in time, and when the cluster has replaced its `authorities`. The client's comes
 /// first: from the other one masters see that both are new.
 pub(crate) async fn renew_certificates(
@@ -84,62 +131,90 @@ pub(crate) async fn renew_certificates(
     stopping: Stopping,
 ) {
     let mut backoff = Backoff::doubling(CERTIFICATES_RETRY.0, CERTIFICATES_RETRY.1);
+    let mut next_attempt = Instant::now();
     loop {
-        let mut wait = CERTIFICATES_CHECK_MAX;
         let newest = authorities.borrow_and_update().clone();
-        for (stored, serving) in [(&certificates.client, false), (&certificates.serving, true)] {
-            let left = stored.certificate.renewal_in(base::clock::now());
-            let issuers = if serving { &newest.serving } else { &newest.clients };
-            if !left.is_zero() && is_of_newest(&stored.certificate, issuers) {
-                wait = wait.min(left);
-                continue;
+        let both = [(&certificates.client, &newest.clients, false), (&certificates.serving, &newest.serving, true)];
+        for (stored, issuers, serving) in both {
+            match stored.revert_if_misdated(issuers, base::clock::now()).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    tracing::warn!(serving, "agent certificate is not valid at this time, using the previous one");
+                    client.reconnect();
+                }
+                Err(reason) => tracing::warn!(serving, reason, "failed to go back to the previous agent certificate"),
             }
-            match stopping.unless(renew(&node, &client, stored, serving)).await {
-                None => return,
-                Some(Ok(())) if is_of_newest(&stored.certificate, issuers) => {
-                    tracing::info!(serving, "renewed agent certificate");
-                    backoff.reset();
-                    wait = wait.min(stored.certificate.renewal_in(base::clock::now()));
-                }
-                // The leader has changed, and the new one does not use the new authorities yet.
-                Some(Ok(())) => {
-                    wait = wait.min(backoff.next_delay());
-                    break;
-                }
-                Some(Err(reason)) => {
+        }
+        let mut wait = CERTIFICATES_CHECK_MAX;
+        for (stored, issuers, serving) in both {
+            if is_due(stored, issuers) && Instant::now() >= next_attempt {
+                let Some(outcome) = stopping.unless(renew(&node, &client, stored, issuers, serving)).await else {
+                    return;
+                };
+                if let Err(reason) = outcome {
                     crate::instruments::RENEWAL_ERRORS.add(serving, 1);
                     let expires = stored.certificate.credential().not_after();
                     tracing::warn!(serving, %expires, reason, "failed to renew agent certificate, retrying");
-                    wait = wait.min(backoff.next_delay());
-                    break;
+                }
+                // Also after a success: a new leader may not use the new authorities yet, or a clock is wrong.
+                if is_due(stored, issuers) {
+                    next_attempt = Instant::now() + backoff.next_delay();
+                } else {
+                    tracing::info!(serving, "renewed agent certificate");
+                    backoff.reset();
                 }
             }
+            if is_due(stored, issuers) {
+                wait = wait.min(next_attempt.saturating_duration_since(Instant::now()));
+                break;
+            }
+            wait = wait.min(stored.certificate.renewal_in(base::clock::now()));
         }
         tokio::select! {
             slept = stopping.sleep(wait) => if !slept { return },
-            Ok(()) = authorities.changed() => backoff.reset(),
+            Ok(()) = authorities.changed() => {
+                backoff.reset();
+                next_attempt = Instant::now();
+            }
         }
     }
 }
 
-/// Whether the newest of these authorities issued a certificate; none are named while the cluster has not replaced any.
-fn is_of_newest(certificate: &ReloadableCert, issuers: &str) -> bool {
-    let newest = CaBundle::from_pem(issuers);
-    newest.map_or(true, |newest| newest.newest_issued(certificate.credential().certificate_pem()))
+/// Whether a certificate is old, is dated in the future, or is of authorities that were replaced.
+fn is_due(stored: &StoredCertificate, issuers: &str) -> bool {
+    let credential = stored.certificate.credential();
+    let now = base::clock::now();
+    credential.needs_renewal(now) || !is_plausible(&credential, now) || !is_of_newest(&credential, issuers)
 }
 
-async fn renew(node: &str, client: &Client, stored: &StoredCertificate, serving: bool) -> Result<(), String> {
+/// Whether the newest of these authorities issued a certificate; none are named while the cluster has not replaced any.
+fn is_of_newest(credential: &Credential, issuers: &str) -> bool {
+    let newest = CaBundle::from_pem(issuers);
+    newest.map_or(true, |newest| newest.newest_issued(credential.certificate_pem()))
+}
+
+async fn renew(
+    node: &str,
+    client: &Client,
+    stored: &StoredCertificate,
+    issuers: &str,
+    serving: bool,
+) -> Result<(), String> {
     let text = |error: identity::Error| error.to_string();
     let key = KeyRequest::for_agent(node, serving).map_err(text)?;
     let requesting = async { wait_for_certificate(client, create_request(client, &key, serving).await?).await };
     let issued = base::within(CERTIFICATE_DEADLINE, "the certificate request", requesting).await;
     let certificate = issued.map_err(|late| late.to_string())??;
     let credential = key.complete(certificate).map_err(text)?;
-    // Saved first: after a crash the old certificate is still valid, but the new one would be lost.
-    let (saved, file) = (credential.clone(), stored.file.clone());
-    let saving = base::spawn_blocking(move || saved.save(&file)).await;
-    saving.map_err(|error| error.to_string())?.map_err(text)?;
-    stored.certificate.replace(credential).map_err(text)?;
+    // Otherwise the retries under a wrong clock would displace the last good certificate.
+    if !is_plausible(&credential, base::clock::now()) && is_of_newest(&stored.certificate.credential(), issuers) {
+        return Err(format!(
+            "the new certificate is valid from {} to {}: check the clocks of this machine and of the masters",
+            credential.not_before(),
+            credential.not_after()
+        ));
+    }
+    stored.replace(credential).await?;
     if !serving {
         // Calls in progress go on; the next ones use new connections with the new certificate.
         client.reconnect();

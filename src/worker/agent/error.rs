@@ -33,13 +33,15 @@ pub enum Error {
     },
     /// A port of the agent cannot be opened.
     #[error(
-        "failed to listen on {address} for {what}: {source}; stop the process that uses the port, or choose another address"
+        "failed to listen on {address} for {what}: {source}; {}", base::listen::remedy(.source, .address, .setting)
     )]
     Listen {
         /// The server that was to listen there.
         what: &'static str,
         /// The address.
         address: std::net::SocketAddr,
+        /// The key or flag that the address comes from.
+        setting: &'static str,
         /// The error of the system.
         source: std::io::Error,
     },
@@ -61,6 +63,16 @@ impl From<DiskError> for Error {
 }
 
 impl Error {
+    /// For `map_err` on binding the agent's own port.
+    pub fn agent_port(address: std::net::SocketAddr) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::Listen { what: "the agent", address, setting: "the keys `address` and `port`", source }
+    }
+
+    /// For `map_err` on binding the port of the agent's gateway.
+    pub fn gateway_port(address: std::net::SocketAddr) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::Listen { what: "the gateway", address, setting: "the key `gateway`", source }
+    }
+
     /// For `map_err` on file operations.
     pub(crate) fn disk(action: &'static str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_owned();

@@ -54,7 +54,7 @@ pub use failover::{FailoverGuard, FailoverOptions, Supervisor};
 pub use hollow::{HollowOptions, run_hollow};
 pub use log_links::remove_stale_log_links;
 pub use network_context::remove_router;
-pub use node::announce_restart;
+pub use node::{CloneSigns, announce_restart};
 pub use options::{GatewayOptions, ImageCleanupOptions, Options};
 pub use pod_network::NetworkOptions;
 pub use pressure::{Amount, EvictionOptions, Signal};

@@ -252,7 +252,7 @@ pub(crate) const CERTIFICATE_DEADLINE: Duration = Duration::from_secs(300);
 pub(crate) const CERTIFICATES_RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
 /// The longest interval between two checks of the certificates' age, as clocks may be set and machines may sleep.
-pub(crate) const CERTIFICATES_CHECK_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const CERTIFICATES_CHECK_MAX: Duration = Duration::from_secs(10);
 
 /// The interval of CPU and memory samples.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);

@@ -91,6 +91,8 @@ pub struct Options {
     pub failover: Option<Arc<crate::FailoverGuard>>,
     /// Becomes true when the agent has registered its node.
     pub registered: watch::Sender<bool>,
+    /// Changes when another machine may be running as this node.
+    pub clone_signs: watch::Sender<crate::CloneSigns>,
     /// The taints with which the Node is created.
     pub(crate) taints: Vec<serde_json::Value>,
     /// Whether the node is hollow: nothing on this machine is used, see [`crate::run_hollow`].
@@ -173,6 +175,7 @@ impl Options {
             engine_timeout: crate::limits::ENGINE_TIMEOUT,
             failover: None,
             registered: watch::Sender::new(false),
+            clone_signs: watch::Sender::default(),
             taints: Vec::new(),
             hollow: false,
             shared_limits: None,

@@ -1,7 +1,6 @@
 //! The entry point of the agent: opens its data folder and ports, and runs its tasks until it is stopped.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::{Shutdown, Stopping, TaskGroup};
@@ -49,10 +48,13 @@ pub fn run(
         })
         .await
         .map_err(|error| Error::Task(format!("failed to open the data directory: {error}")))??;
-        let listener = listen("the agent", options.listen).await?;
+        let listener = TcpListener::bind(options.listen).await.map_err(Error::agent_port(options.listen))?;
         let port = options.port.or(listener.local_addr().ok().map(|address| address.port())).unwrap_or_default();
         let gateway = match &options.gateway {
-            Some(gateway) => Some((listen("the gateway", gateway.listen).await?, gateway.tls.clone())),
+            Some(gateway) => {
+                let listener = TcpListener::bind(gateway.listen).await.map_err(Error::gateway_port(gateway.listen))?;
+                Some((listener, gateway.tls.clone()))
+            }
             None => None,
         };
         let (events, queued_events) = EventRecorder::new();
@@ -193,10 +195,6 @@ fn fatal_group(ending: Shutdown, failed: Arc<Mutex<Option<String>>>) -> TaskGrou
         *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(task.to_owned());
         ending.trigger();
     })
-}
-
-async fn listen(what: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
-    TcpListener::bind(address).await.map_err(|source| Error::Listen { what, address, source })
 }
 
 /// The id in a file of the system; empty where there is none.

@@ -35,5 +35,11 @@ pub(crate) const TOKEN_DEADLINE: Duration = Duration::from_secs(5);
 /// The age at which a token is renewed even if it is valid for longer, as upstream's kubelet (`pkg/kubelet/token`).
 pub(crate) const TOKEN_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
+/// By how much the date of a token may differ from this node's clock before it counts as misdated.
+pub(crate) const TOKEN_SKEW_MAX: Duration = Duration::from_secs(120);
+
+/// The age at which a misdated token is renewed. A node whose own clock stays wrong asks this often.
+pub(crate) const MISDATED_TOKEN_AGE_MAX: Duration = Duration::from_secs(30);
+
 /// Cached tokens. When the cache is full the one that expires first is removed.
 pub(crate) const TOKENS_MAX: usize = 2048;

@@ -37,6 +37,8 @@ pub(crate) fn watch_volumes(
 pub(crate) async fn reclaim(context: Arc<Context>, reflector: Reflector<PersistentVolume>, stopping: Stopping) {
     let (mut changes, mut replicas) = (reflector.subscribe(), context.local.replica_changes());
     let mut measured: Option<Instant> = None;
+    let mut ages = None;
+    let mut aged_at = Instant::now();
     loop {
         let list = reflector.snapshot();
         if list.synced {
@@ -70,7 +72,9 @@ pub(crate) async fn reclaim(context: Arc<Context>, reflector: Reflector<Persiste
                 measure(&context, volume).await;
             }
         }
-        context.local.remove_expired().await;
+        let passed = aged_at.elapsed();
+        aged_at += passed;
+        ages = context.local.remove_expired(ages, passed).await;
         tokio::select! {
             () = stopping.stopped() => return,
             changed = changes.changed() => if changed.is_err() { return },

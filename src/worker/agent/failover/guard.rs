@@ -363,7 +363,7 @@ pub(super) fn uptime() -> Duration {
 }
 
 /// As [`uptime`]; `None` if it cannot be read.
-pub(super) fn try_uptime() -> Option<Duration> {
+pub(crate) fn try_uptime() -> Option<Duration> {
     let text = fs::read_to_string("/proc/uptime").ok()?;
     Duration::try_from_secs_f64(text.split_whitespace().next()?.parse().ok()?).ok()
 }

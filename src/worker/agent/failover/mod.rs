@@ -21,6 +21,7 @@ mod renewal;
 mod watchdog;
 
 pub use guard::FailoverGuard;
+pub(crate) use guard::try_uptime;
 pub use options::{FailoverOptions, Supervisor};
 pub(crate) use permits::is_requested;
 pub(crate) use renewal::{Renewal, renewal_interval};

@@ -1,7 +1,8 @@
 //! The removal of unused images. Only those that this agent has brought to the engine are ever removed.
 
 use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{LazyLock, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use jiff::Timestamp;
 use pods::view;
@@ -14,6 +15,13 @@ use crate::usage::FileSystem;
 /// By how much the saved times of last use may lag.
 const SAVE_LAG_SECONDS: i64 = 3600;
 
+/// Seconds since 1970 on a clock that is set once in a process, so that a jump neither ages images nor stops their removal.
+pub(crate) fn steady_seconds() -> i64 {
+    static ORIGIN: LazyLock<(Timestamp, Instant)> = LazyLock::new(|| (base::clock::now(), Instant::now()));
+    let (time, instant) = *ORIGIN;
+    time.checked_add(instant.elapsed()).unwrap_or(time).as_second()
+}
+
 /// Whether at least `percent` of a disk is not available, as upstream counts it.
 pub(crate) fn is_used(disk: &FileSystem, percent: u8) -> bool {
     u128::from(disk.available_bytes) * 100 <= u128::from(disk.capacity_bytes) * u128::from(100 - percent.min(100))
@@ -21,13 +29,13 @@ pub(crate) fn is_used(disk: &FileSystem, percent: u8) -> bool {
 
 /// Records which images are in use, and removes others, the longest unused first, while `needs_space` says so. That asks
 /// the disk: images share layers, so their sizes do not add up. The agent has run since `started`.
-pub(crate) async fn remove_unused(context: &Context, started: Timestamp, needs_space: impl Fn() -> bool) {
+pub(crate) async fn remove_unused(context: &Context, started: i64, needs_space: impl Fn() -> bool) {
     let options = context.options.image_cleanup;
     let min_age = i64::try_from(options.min_age.as_secs()).unwrap_or(i64::MAX);
     let now = record_use(context);
     let used_before = now.saturating_sub(min_age);
     // What was used while the agent was away is not known.
-    let is_enabled = options.high_percent < 100 && started.as_second() <= used_before;
+    let is_enabled = options.high_percent < 100 && started <= used_before;
     let unused = if is_enabled { lock(&context.images).unused_since(used_before) } else { Vec::new() };
     for (id, names) in unused {
         if !needs_space() {
@@ -51,13 +59,13 @@ pub(crate) async fn remove_unused(context: &Context, started: Timestamp, needs_s
 
 /// Records that `reference` was pulled and is the image `id` now. `before` is the id that it had.
 pub(super) async fn record_pull(context: &Context, reference: &str, id: &str, before: Option<&str>) {
-    lock(&context.images).record_pull(reference, id, before, base::clock::now().as_second());
+    lock(&context.images).record_pull(reference, id, before, steady_seconds());
     save(context).await;
 }
 
 /// Marks the images of all containers, and those that pods are about to start. Returns the time.
 fn record_use(context: &Context) -> i64 {
-    let now = base::clock::now().as_second();
+    let now = steady_seconds();
     let (snapshot, pods) = (context.runtime_cache.snapshot(), context.pods());
     let instances = snapshot.pods.values().flat_map(|(_, observed)| &observed.containers);
     let ids: BTreeSet<&str> = instances.map(|instance| instance.image_id.as_str()).collect();

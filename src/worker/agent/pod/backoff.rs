@@ -1,6 +1,6 @@
 //! Back-offs for failed actions and crashed containers. Pure; on the wall clock, like the times of containers.
 
-use crate::limits::{CRASH_RESET_SECONDS, CRASH_SECONDS};
+use crate::limits::{CRASH_RESET_SECONDS, CRASH_SECONDS, PULL_SECONDS};
 use jiff::{SignedDuration, Timestamp};
 
 /// A failed action: the last error, and when to retry.
@@ -31,7 +31,7 @@ impl RetryState {
 
     /// Whether the next attempt is due.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        now >= self.retry_at
+        is_over(self.retry_at, now)
     }
 }
 
@@ -76,6 +76,11 @@ impl CrashLoopBackoff {
     pub fn delay_seconds(&self, attempt: u32) -> i64 {
         if self.since.is_some() { self.delay_seconds } else { doubled(CRASH_SECONDS, attempt.saturating_sub(1)) }
     }
+}
+
+/// Whether a back-off until `end` is over. An end far beyond the longest back-off shows that the clock was set back.
+pub(crate) fn is_over(end: Timestamp, now: Timestamp) -> bool {
+    now >= end || end > later(now, 2 * CRASH_SECONDS.1.max(PULL_SECONDS.1))
 }
 
 /// Whether a container ran long enough to reset its back-off.

@@ -2,6 +2,7 @@
 //!
 //! The worker calls it after every event, so it plans only the next step.
 
+use super::backoff::is_over;
 use super::record::{ImageState, PodRecord, SANDBOX, start_key};
 use super::resize;
 use super::termination::{self, Stop, StopReason, Turn};
@@ -12,6 +13,7 @@ use pods::failure::Failure;
 use pods::observed::ObservedPod;
 use pods::view::{self, RestartPolicy};
 use runtime::{Container, State};
+use std::time::Duration;
 
 /// One action. Actions run concurrently, except those with the same [`Action::key`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +85,8 @@ pub(crate) struct SyncInput<'a> {
     pub observed: &'a ObservedPod,
     pub record: &'a PodRecord,
     pub now: Timestamp,
+    /// The time that has really passed since the start of the pod, if it has a deadline.
+    pub active_for: Duration,
 }
 
 /// Decides on the next actions.
@@ -157,16 +161,16 @@ impl<'a> Planner<'a> {
         if !record.admitted {
             return;
         }
-        if let (Some(seconds), Some(start)) = (view::spec(pod).active_deadline_seconds, record.start_time) {
-            let end = super::backoff::later(start, seconds);
-            if now >= end {
+        if let Some(seconds) = view::spec(pod).active_deadline_seconds {
+            let left = Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).saturating_sub(self.input.active_for);
+            if left.is_zero() {
                 self.plan.failure = Some(Failure {
                     reason: "DeadlineExceeded".to_owned(),
                     message: "Pod was active on the node longer than the specified deadline".to_owned(),
                 });
                 return self.sync_ended_pod(pod);
             }
-            self.wake_at(end);
+            self.wake_at(now.checked_add(left).unwrap_or(Timestamp::MAX));
         }
         if has_succeeded(pod, observed, record).is_some() {
             return self.sync_ended_pod(pod);
@@ -257,6 +261,7 @@ impl<'a> Planner<'a> {
             State::Created => self.act(Action::Remove { container: init.name.clone(), id: instance.id.clone() }),
             State::Exited(exit) if exit.code == 0 => return true,
             State::Exited(exit) if policy.restarts(exit.code) => self.restart(pod, init, instance, sandbox_id),
+            State::Running { .. } if !resize::requires_restart(init, instance) => self.resize(pod, init, instance),
             State::Exited(_) | State::Running { .. } => {}
         }
         false
@@ -304,7 +309,7 @@ impl<'a> Planner<'a> {
         // Crashes of another image say nothing about this one.
         let replaced = termination::image_changed(container, instance)
             || self.input.record.stop_reason(instance) == Some(StopReason::Resized);
-        if at > self.input.now && !replaced {
+        if !is_over(at, self.input.now) && !replaced {
             self.plan.backing_off.push(container.name.clone());
             return self.wake_at(at);
         }

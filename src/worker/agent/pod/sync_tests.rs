@@ -11,7 +11,8 @@ use pods::observed::ObservedPod;
 use serde_json::json;
 
 pub(super) fn decide(pod: Option<&Pod>, gone: bool, observed: &ObservedPod, record: &PodRecord, second: i64) -> Plan {
-    sync(&SyncInput { pod, gone, observed, record, now: at(second) })
+    let active_for = std::time::Duration::from_secs(second.try_into().unwrap_or(0));
+    sync(&SyncInput { pod, gone, observed, record, now: at(second), active_for })
 }
 
 /// The actions as short texts.
@@ -209,6 +210,14 @@ fn resize_updates_a_container_in_place_or_restarts_it_per_resize_policy() {
 }
 
 #[test]
+fn running_init_container_is_resized_in_place() {
+    let init = json!({"name": "i", "resources": {"limits": {"cpu": "2"}}});
+    let pod = pod(json!({"initContainers": [init], "containers": [{"name": "a"}]}));
+    let seen = observed(up(), vec![container("i", 0, 0, running(1))]);
+    assert_eq!(short(&decide(Some(&pod), false, &seen, &admitted(), 5)), ["resize:i0"]);
+}
+
+#[test]
 fn a_failed_init_container_ends_a_pod_that_never_restarts() {
     let pod = pod(json!({"restartPolicy": "Never", "initContainers": [{"name": "i"}], "containers": [{"name": "a"}]}));
     let seen = observed(up(), vec![container("i", 0, 0, exited(3, 5))]);
@@ -319,6 +328,8 @@ fn sync_handles_probe_failures_deadlines_and_retries() {
     let plan = decide(Some(&one()), false, &observed(up(), vec![]), &pulling, 69);
     assert_eq!((short(&plan).len(), plan.wake_at), (0, Some(at(70))));
     assert_eq!(short(&decide(Some(&one()), false, &observed(up(), vec![]), &pulling, 70)), ["pull:a:0"]);
+    let set_back = decide(Some(&one()), false, &observed(up(), vec![]), &pulling, -100_000_000);
+    assert_eq!(short(&set_back), ["pull:a:0"], "a clock that is set back ends the back-off");
 
     let volumes = PodRecord { volumes_ready: false, volumes_retry: Some(retry), ..admitted() };
     assert!(short(&decide(Some(&one()), false, &seen, &volumes, 69)).is_empty(), "running containers go on");

@@ -1,5 +1,6 @@
 //! The pod workers: one task for each pod, which brings the pod to its desired state and reports its status.
 
+mod active_time;
 mod dispatcher;
 mod executor;
 mod launch;

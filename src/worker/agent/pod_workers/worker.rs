@@ -1,6 +1,7 @@
 //! The worker of one pod: after every event it syncs the pod, starts the next actions as tasks of their own, and writes
 //! the pod's status.
 
+use super::active_time::{self, ActiveTime};
 use super::executor::{Executor, LEASE_EXPIRED, Outcome};
 use super::status_writer::StatusWriter;
 use super::termination_message;
@@ -96,6 +97,7 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         first_status_due: Some(Instant::now() + first_status_delay),
         start_permit,
         received,
+        active_time: None,
         has_run: false,
         restored: false,
         volumes_refreshed: Instant::now(),
@@ -143,6 +145,8 @@ struct Worker {
     start_permit: Option<OwnedSemaphorePermit>,
     /// When the pod arrived on this node.
     received: Instant,
+    /// Runs from the admission of the pod.
+    active_time: Option<ActiveTime>,
     /// Whether the pod has reached the phase `Running`.
     has_run: bool,
     /// Whether the record was restored from the pod's status in the API.
@@ -258,7 +262,8 @@ impl Worker {
             self.first_status_due = None;
         }
         let pod = desired.pod.as_deref();
-        let plan = sync(&SyncInput { pod, gone: desired.gone, observed, record: &self.record, now });
+        let active_for = self.active_for(pod, now).await;
+        let plan = sync(&SyncInput { pod, gone: desired.gone, observed, record: &self.record, now, active_for });
         if let Some(failure) = &plan.failure {
             self.context.record_event(&self.pod_ref, None, false, &failure.reason, failure.message.clone());
             self.record.failure = Some(failure.clone());
@@ -287,6 +292,18 @@ impl Worker {
         plan
     }
 
+    /// The time for which a pod with a deadline has been active; zero for other pods.
+    async fn active_for(&mut self, pod: Option<&Pod>, now: Timestamp) -> Duration {
+        let Some(start) = self.record.start_time else { return Duration::ZERO };
+        let age = Duration::try_from(now.duration_since(start)).unwrap_or_default();
+        // It runs for every pod, because a deadline can be added later.
+        let stopwatch = self.active_time.get_or_insert_with(|| ActiveTime::start(age));
+        if pod.is_none_or(|pod| view::spec(pod).active_deadline_seconds.is_none() || view::is_terminal(pod)) {
+            return Duration::ZERO;
+        }
+        stopwatch.measure(self.context.data_folder.pods.pod_dir(&self.pod_ref.uid).join(active_time::FILE)).await
+    }
+
     /// Restores the start time and the results of probes from the pod's status, so that no pod becomes unready by a
     /// restart of the agent. The status of a pod from disk is outdated, so this is repeated with the first from the API.
     fn restore_record(&mut self, pod: &Pod, observed: &ObservedPod, from_disk: bool) {
@@ -294,6 +311,7 @@ impl Worker {
             return;
         }
         self.record.start_time = view::start_time(pod).or(self.record.start_time);
+        self.active_time = None;
         for instance in observed.containers.iter().filter(|it| it.state.is_running()) {
             let Some(status) = view::container_status(pod, &instance.name) else { continue };
             let id = status.container_id.as_deref().and_then(|id| id.split_once("://")).map(|(_, id)| id);

@@ -41,7 +41,8 @@ impl Reclaimer {
     /// Runs until `stopping`.
     pub async fn run(self: Arc<Self>, context: Arc<Context>, meters: Meters, stopping: Stopping) {
         let options = context.options.image_cleanup;
-        let (started, mut snapshots) = (base::clock::now(), context.runtime_cache.subscribe());
+        let started = cleanup::steady_seconds();
+        let mut snapshots = context.runtime_cache.subscribe();
         // Before the first list every image looks unused.
         if stopping.unless(snapshots.wait_for(|snapshot| snapshot.covers > 0)).await.is_none() {
             return;

@@ -97,6 +97,8 @@ pub(crate) fn wanted_probes<'a>(
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     running: HashMap<(String, ProbeKind), tokio::task::JoinHandle<()>>,
+    /// When this agent began to look after the pod.
+    since: Option<tokio::time::Instant>,
 }
 
 impl Probes {
@@ -108,6 +110,7 @@ impl Probes {
         wanted: &[WantedProbe<'_>],
         results: &mpsc::Sender<Box<ProbeResult>>,
     ) {
+        let known_for = self.since.get_or_insert_with(tokio::time::Instant::now).elapsed();
         self.running.retain(|(id, kind), task| {
             let stays = wanted.iter().any(|it| it.instance.id == *id && it.kind == *kind);
             if !stays {
@@ -120,7 +123,11 @@ impl Probes {
             let Some(probe) = probe_of(container, kind).filter(|_| !self.running.contains_key(&key)) else { continue };
             let (context, pod, id) = (context.clone(), pod.clone(), instance.id.clone());
             let target = Target { context, pod, container: container.clone(), id };
-            let delay = initial_delay(probe, &instance.state, base::clock::now());
+            let mut delay = initial_delay(probe, &instance.state, base::clock::now());
+            if kind != ProbeKind::Readiness {
+                // These probes kill, and a clock that has jumped makes a container look older than it is.
+                delay = delay.max(seconds(probe.initial_delay_seconds, 0).saturating_sub(known_for));
+            }
             let task = run(target, kind, probe.clone(), delay, results.clone());
             self.running.insert(key, tokio::spawn(task));
         }

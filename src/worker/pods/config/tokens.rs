@@ -2,10 +2,11 @@
 
 use super::bundle::ConfigBundle;
 use super::references::{TokenSpec, volume_tokens};
-use crate::limits::{TOKEN_AGE_MAX, TOKEN_DEADLINE, TOKENS_MAX};
+use crate::limits::{MISDATED_TOKEN_AGE_MAX, TOKEN_AGE_MAX, TOKEN_DEADLINE, TOKEN_SKEW_MAX, TOKENS_MAX};
 use crate::view;
 use client::{Call, Client};
 use http::Method;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -28,6 +29,20 @@ struct CachedToken {
     /// When it is to be renewed.
     renew_at: Instant,
     expires_at: Instant,
+    requested_at: Instant,
+    /// When it was issued, by the clock of the master.
+    issued: Option<Timestamp>,
+}
+
+impl CachedToken {
+    /// Whether it is to be renewed. A token from a master with a wrong clock becomes invalid when that clock is corrected.
+    fn is_due(&self, now: Instant, wall_time: Timestamp) -> bool {
+        let age = now.saturating_duration_since(self.requested_at);
+        let masters_time = self.issued.and_then(|issued| issued.checked_add(age).ok());
+        let is_misdated =
+            masters_time.is_some_and(|time| time.duration_since(wall_time).unsigned_abs() > TOKEN_SKEW_MAX);
+        now >= self.renew_at || (is_misdated && age >= MISDATED_TOKEN_AGE_MAX)
+    }
 }
 
 impl TokenCache {
@@ -48,7 +63,7 @@ impl TokenCache {
             let cached = self.entries().get(&key).cloned();
             let now = Instant::now();
             let token = match cached {
-                Some(cached) if now < cached.renew_at => cached.token,
+                Some(cached) if !cached.is_due(now, base::clock::now()) => cached.token,
                 cached => match self.request(pod, &key.1).await {
                     Ok(fresh) => {
                         self.insert(key.clone(), fresh.clone());
@@ -126,16 +141,31 @@ fn parse(answer: &Value, requested_at: Instant) -> Result<CachedToken, String> {
         return Err("the response has no token or no duration".to_owned());
     };
     let life = Duration::from_secs(seconds.min(u64::from(u32::MAX)));
+    let expires = answer["status"]["expirationTimestamp"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
     Ok(CachedToken {
         token: token.into(),
         renew_at: requested_at + (life * 4 / 5).min(TOKEN_AGE_MAX),
         expires_at: requested_at + life,
+        requested_at,
+        issued: expires.and_then(|expires| expires.checked_sub(life).ok()),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn token_from_a_wrong_clock_is_renewed_early() {
+        let requested_at = Instant::now();
+        let wall_time: Timestamp = "2030-01-01T00:00:00Z".parse().unwrap();
+        for (year, expected) in [(2030, [false, false]), (2035, [false, true]), (2025, [false, true])] {
+            let status = json!({"token": "t", "expirationTimestamp": format!("{year}-01-01T01:00:00Z")});
+            let token = parse(&json!({"spec": {"expirationSeconds": 3600}, "status": status}), requested_at).unwrap();
+            let due = [5, 600].map(Duration::from_secs).map(|age| token.is_due(requested_at + age, wall_time + age));
+            assert_eq!(due, expected, "{year}");
+        }
+    }
 
     #[tokio::test]
     async fn token_renewal_is_due_at_80_percent_of_the_lifetime_or_after_a_day() {

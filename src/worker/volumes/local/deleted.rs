@@ -1,17 +1,15 @@
 //! Deleted volumes: kept for a day in case that somebody wants one back, unless their room is needed.
 
+use super::expiry::{Expiry, purge};
 use super::{LocalVolume, image};
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::path::Path;
+use std::time::SystemTime;
 
 /// The folder of deleted volumes within that of the volumes.
 pub(super) const FOLDER: &str = "deleted";
-
-/// How long a deleted volume is kept.
-const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Puts the data of a volume away. Data that are gone already are fine.
 pub(super) fn soft_delete(folder: &Path, volume: &LocalVolume) -> io::Result<()> {
@@ -57,42 +55,13 @@ pub(super) fn restore(folder: &Path, name: &str) -> io::Result<bool> {
 
 /// Deletes the oldest deleted volume for good; returns whether there was one.
 pub(super) fn remove_oldest(folder: &Path) -> bool {
-    let oldest = entries(&folder.join(FOLDER)).into_iter().min_by_key(|(at, _)| *at);
-    oldest.is_some_and(|(_, path)| {
+    Expiry::load(folder.join(FOLDER)).oldest().is_some_and(|path| {
         // XFS frees the blocks of a removed file later, and those of a truncated one at once. A folder is only removed.
         let file = fs::File::options().write(true).open(&path).ok();
-        let is_removed = remove(&path);
+        let is_removed = purge(&path);
         if let Some(file) = file.filter(|file| file.metadata().is_ok_and(|found| found.nlink() == 0)) {
             let _ = file.set_len(0);
         }
         is_removed
     })
-}
-
-/// Deletes for good what has been in a folder for a day.
-pub(super) fn remove_expired(folder: &Path, now: SystemTime) {
-    for (at, path) in entries(folder) {
-        if now.duration_since(at).is_ok_and(|age| age >= KEPT_FOR) {
-            remove(&path);
-        }
-    }
-}
-
-fn entries(folder: &Path) -> Vec<(SystemTime, PathBuf)> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    entries.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect()
-}
-
-fn remove(path: &Path) -> bool {
-    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    match removed {
-        Ok(()) => {
-            tracing::info!(path = %path.display(), "purged deleted volume");
-            true
-        }
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "failed to purge deleted volume");
-            false
-        }
-    }
 }

@@ -15,6 +15,7 @@ mod backups;
 mod changes;
 mod copies;
 mod deleted;
+mod expiry;
 mod file_system;
 mod image;
 mod mapper;
@@ -38,6 +39,7 @@ use crate::mounts::tmpfs::{is_mounted, unmount};
 use crate::named_locks::NamedLocks;
 use base::blocking;
 use base::files::folder_usage;
+use expiry::Expiry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
@@ -45,7 +47,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The folder within a volume that pods get. The root of a file system has `lost+found`, which databases refuse.
@@ -430,15 +432,18 @@ impl LocalVolumes {
         base::spawn_blocking(move || folder_usage(&folder)).await.ok()
     }
 
-    /// Deletes for good what was put away a day ago.
-    pub async fn remove_expired(&self) {
-        let folder = self.place.path().to_owned();
+    /// Deletes for good what was put away a day ago, and what abandoned moves have left. `ages` is the result of the last
+    /// call, since which the time `passed`.
+    pub async fn remove_expired(&self, ages: Option<[Expiry; 2]>, passed: Duration) -> Option<[Expiry; 2]> {
+        let folders = [deleted::FOLDER, transfer::INCOMING].map(|name| self.place.path().join(name));
         let remove = move || {
-            deleted::remove_expired(&folder.join(deleted::FOLDER), SystemTime::now());
-            // Of a move that was given up.
-            deleted::remove_expired(&folder.join(transfer::INCOMING), SystemTime::now());
+            let Some(mut ages) = ages else { return folders.map(Expiry::load) };
+            for folder in &mut ages {
+                folder.advance(passed);
+            }
+            ages
         };
-        let _ = base::spawn_blocking(remove).await;
+        base::spawn_blocking(remove).await.ok()
     }
 
     /// Whether the data of a volume are on this node. Deleted ones are brought back.

@@ -177,15 +177,14 @@ async fn deleted_volume_can_be_restored_until_it_expires() {
         soft_delete(volumes, &one).await;
         soft_delete(volumes, &one).await;
         assert!(!volumes.exist_or_restore("nothing").unwrap());
-        deleted::remove_expired(&volumes.place.path().join(deleted::FOLDER), SystemTime::now());
+        let ages = volumes.remove_expired(None, Duration::ZERO).await;
+        volumes.remove_expired(ages, expiry::KEPT_FOR / 2).await;
         let data = volumes.mount(&one).await.unwrap().path;
         assert_eq!(fs::read_to_string(data.join("row")).unwrap(), "1");
         volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
         soft_delete(volumes, &one).await;
-        deleted::remove_expired(
-            &volumes.place.path().join(deleted::FOLDER),
-            SystemTime::now() + std::time::Duration::from_secs(90_000),
-        );
+        let ages = volumes.remove_expired(None, Duration::ZERO).await;
+        volumes.remove_expired(ages, expiry::KEPT_FOR).await;
         assert!(volumes.mount(&one).await.is_err());
     }
 }

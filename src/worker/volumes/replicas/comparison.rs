@@ -64,7 +64,9 @@ impl Comparer {
         let ends = [replica.saved.comparison, of_peer].into_iter().flatten().map(|comparison| comparison.ended);
         let is_node_busy =
             turn.is_err() || devices.values().any(|device| device.is_comparing || device.percent.is_some());
-        if is_due(ends.max().unwrap_or(first_in_sync), now, context.replica_options.compare_every) && !is_node_busy {
+        // The peer may keep an end from a clock that was ahead, which must not hide the later ones.
+        let last = ends.min_by_key(|end| now.abs_diff(*end)).unwrap_or(first_in_sync);
+        if is_due(last, now, context.replica_options.compare_every) && !is_node_busy {
             replica.device.enable_comparisons(replica.connected_addresses()?).await?;
             if are_writes_answered(replica.device.minor.into()).await? {
                 replica.device.compare().await?;
