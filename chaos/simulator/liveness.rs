@@ -170,7 +170,7 @@ impl World {
             behind.extend(
                 world.masters().filter(|one| members.contains(&one.id) && !is_caught_up(one)).map(|one| one.id),
             );
-            behind.extend(world.unrepaired().filter(|id| members.contains(id)));
+            behind.extend(world.unrepaired().into_iter().filter(|id| members.contains(id)));
             Ok(behind.is_empty() && world.operator.pending().next().is_none())
         })?;
         if !has_converged {

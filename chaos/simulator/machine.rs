@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Applicant, Clearance, Consensus, Denial, LastKnown, Leadership, Member, Options, Status, Timers};
+use consensus::{
+    Applicant, Clearance, Consensus, Denial, LastKnown, Leadership, Member, Options, Salvage, Status, Timers,
+};
 use futures::{FutureExt, TryFutureExt};
 use identity::Authority;
 use rand::Rng;
@@ -51,6 +53,8 @@ pub enum Exit {
     Halted(consensus::Error),
     /// It has found this damage. The next process asks for a repair.
     Damaged(String),
+    /// It has lost files, and writes them again from memory.
+    Salvaged(Box<Salvage>),
     /// It has asked, and may replace its data.
     Cleared(Clearance),
     /// It has asked, and cannot be repaired now.
@@ -285,7 +289,8 @@ async fn run(
     mut failures: mpsc::Receiver<String>,
 ) -> Result<Exit, consensus::Error> {
     let is_founder = options.id == 1;
-    let opened = base::spawn_blocking(move || disk::open(&disk)).await;
+    let opening = disk.clone();
+    let opened = base::spawn_blocking(move || disk::open(&opening)).await;
     let storage = opened.map_err(|error| consensus::Error::Stopped(error.to_string()))??;
     if let Some(control) = &control {
         options.sealer = Some(control.data_keys.clone());
@@ -318,7 +323,14 @@ async fn run(
     if matches!(exit, Exit::Stopped) {
         // After a failure the others hold an election.
         let _ = consensus.transfer_leadership(Instant::now() + TRANSFER_DEADLINE).await;
-        consensus.shutdown().await;
+    }
+    let has_lost_files = disk.lock().has_lost_files;
+    let is_corrupted = consensus.corruption().is_some();
+    let may_salvage = (has_lost_files || is_corrupted) && matches!(exit, Exit::Damaged(_) | Exit::Failed(_));
+    if (may_salvage || matches!(exit, Exit::Stopped))
+        && let Some(salvage) = consensus.shutdown().await
+    {
+        return Ok(Exit::Salvaged(Box::new(salvage)));
     }
     Ok(exit)
 }

@@ -7,6 +7,7 @@ mod backups;
 mod calls;
 mod child;
 mod clients;
+mod clones;
 mod control;
 mod damage;
 mod disk;
@@ -109,6 +110,15 @@ enum Command {
         #[arg(long, default_value_t = 10_000)]
         seeds: u64,
     },
+    /// Run seeds of the claims of cloned nodes
+    Clones {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// How many seeds to run
+        #[arg(long, default_value_t = 10_000)]
+        seeds: u64,
+    },
     /// Run seeds of the protocol of backup runs
     Backups {
         /// The first seed
@@ -152,6 +162,7 @@ fn main() -> ExitCode {
         Command::Probes { from, seeds } => {
             Ok(probes::search(from.unwrap_or_else(|| base::random::below(1 << 30) as u64), seeds))
         }
+        Command::Clones { from, seeds } => Ok(clones::search(from, seeds)),
         Command::Backups { from, seeds } => Ok(backups::search(from, seeds)),
         Command::Replicas { from, seeds, plant } => Ok(replicas::search(from, seeds, plant)),
         Command::Child { trace } => child::serve(trace).map(|()| true),

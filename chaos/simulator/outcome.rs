@@ -60,6 +60,7 @@ crate::plan::named! {
         RolledBack = "rolled-back",
         Removal = "removal",
         Repair = "repair",
+        Rewrite = "rewrite",
         AddressHandover = "address-handover",
         Takeover = "takeover",
         LateWrite = "late-write",

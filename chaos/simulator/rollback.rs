@@ -21,7 +21,6 @@ const ABSENT_AFTER: u64 = 2_600;
 
 /// A master that has not yet regained what it lost.
 pub struct Rollback {
-    pub master: u64,
     vote: Vote,
     last: Option<LogId>,
     /// The highest index that it had and that was known to be committed.
@@ -52,10 +51,11 @@ impl World {
         others.remove(&master);
         let mut copies = self.copies.iter().flatten().filter(|(_, images)| images.len() > number);
         let copy = copies.find(|(at, _)| at + age >= now()).map(|(_, images)| images[number].clone());
-        let Some(image) = copy.filter(|_| self.rollback.is_none() && self.damaged.is_none() && self.is_quorum(&others))
-        else {
+        let Some(image) = copy else { return Ok(false) };
+        let is_damaged = self.is_damaged(master) || self.machines[number].disk().lock().has_lost_files;
+        if is_damaged || self.rollbacks.values().any(|other| !other.is_repair) || !self.is_quorum(&others) {
             return Ok(false);
-        };
+        }
         self.end_process(number, true)?;
         self.put_back(number, &image, false)?;
         Ok(true)
@@ -67,15 +67,20 @@ impl World {
         let applied = self.logs.applied.len() as u64 - 1;
         let disk = self.logs.disk(master);
         let committed = disk.last().map_or(0, |last| last.index.min(applied));
-        self.rollback = Some(Rollback {
-            master,
+        let mut rollback = Rollback {
             vote: disk.vote,
             last: disk.last(),
             committed,
             was_detected: false,
             is_reported: false,
             is_repair,
-        });
+        };
+        if let Some(earlier) = self.rollbacks.get(&master) {
+            rollback.vote = std::cmp::max_by_key(rollback.vote, earlier.vote, |vote| vote.term);
+            rollback.last = rollback.last.max(earlier.last);
+            rollback.committed = rollback.committed.max(earlier.committed);
+        }
+        self.rollbacks.insert(master, rollback);
         self.restore_disk(number, image)
     }
 
@@ -88,36 +93,38 @@ impl World {
         Ok(())
     }
 
-    /// Notes that the master has detected its rollback, or has regained what it lost.
+    /// Notes that masters have detected their rollback, or have regained what they lost.
     pub fn watch_rollback(&mut self) {
-        let Some(rollback) = &mut self.rollback else { return };
-        let machine = &self.machines[rollback.master as usize - 1];
-        let disk = self.logs.disk(rollback.master);
-        let reports = machine.status().map(|status| status.rolled_back);
-        rollback.was_detected &= reports.is_some();
-        rollback.is_reported = reports == Some(true);
-        if rollback.is_reported {
-            rollback.was_detected = true;
-            self.reached.insert(Path::RolledBack);
-        }
-        let has_regained = disk.last() >= rollback.last && disk.vote.term >= rollback.vote.term;
-        if machine.is_retired || reports == Some(false) && has_regained {
-            trace::note(Some(machine.number), format_args!("is no longer behind its rollback"));
-            self.rollback = None;
-        }
+        self.rollbacks.retain(|master, rollback| {
+            let machine = &self.machines[*master as usize - 1];
+            let disk = self.logs.disk(*master);
+            let reports = machine.status().map(|status| status.rolled_back);
+            rollback.was_detected &= reports.is_some();
+            rollback.is_reported = reports == Some(true);
+            if rollback.is_reported {
+                rollback.was_detected = true;
+                self.reached.insert(Path::RolledBack);
+            }
+            let has_regained = disk.last() >= rollback.last && disk.vote.term >= rollback.vote.term;
+            let is_over = machine.is_retired || reports == Some(false) && has_regained;
+            if is_over {
+                trace::note(Some(machine.number), format_args!("is no longer behind its rollback"));
+            }
+            !is_over
+        });
     }
 
-    /// Whether no master lacks entries that it has lost, or reports a rollback.
-    pub fn has_regained_entries(&mut self) -> bool {
-        self.rollback.as_ref().is_none_or(|rollback| {
-            let status = self.machines[rollback.master as usize - 1].status();
-            status.is_some_and(|own| !own.rolled_back) && self.logs.disk(rollback.master).last() >= rollback.last
+    /// Whether a master neither lacks entries that it has lost, nor reports a rollback.
+    pub fn has_regained_entries(&mut self, master: u64) -> bool {
+        self.rollbacks.get(&master).is_none_or(|rollback| {
+            let status = self.machines[master as usize - 1].status();
+            status.is_some_and(|own| !own.rolled_back) && self.logs.disk(master).last() >= rollback.last
         })
     }
 
     /// Checks a durable write of a master, which had this vote and last entry before it.
     pub fn check_rolled_back_write(&mut self, master: u64, (vote, last): (Vote, Option<LogId>)) -> Checked {
-        let Some(rollback) = self.rollback.as_ref().filter(|rollback| rollback.master == master) else { return Ok(()) };
+        let Some(rollback) = self.rollbacks.get(&master) else { return Ok(()) };
         let (lost_term, lost_last) = (rollback.vote.term, rollback.last);
         let disk = self.logs.disk(master);
         let has_voted = disk.vote != vote && !disk.vote.won && disk.vote.master != 0;

@@ -168,7 +168,11 @@ impl World {
             Action::Move | Action::Clone | Action::Remove if is_joining => return Ok(false),
             // Nothing is promised about these.
             Action::Move | Action::Clone | Action::Recover if self.is_damaged(machine.id) => return Ok(false),
-            Action::LoseRow | Action::CorruptDisk | Action::Diverge => return self.damage(number, step.action),
+            Action::CorruptDisk => return Ok(self.corrupt_disk(number, step.targets == [Target::All])),
+            Action::LoseRow => return Ok(self.lose_row(number)),
+            Action::Diverge | Action::GainObject => return self.diverge(number, step.action),
+            Action::LoseFiles => machine.disk().lock().has_lost_files |= machine.status().is_some(),
+            Action::Move if machine.disk().lock().has_lost_files => return Ok(false),
             Action::Move => {
                 self.end_process(number, false)?;
                 self.machines[number].has_moved ^= true;

@@ -64,6 +64,11 @@ fn probes_between_nodes_break_no_invariant() {
 }
 
 #[test]
+fn seeds_of_cloned_nodes_violate_no_invariant() {
+    assert_passes(&simulator(&["clones", "--seeds", "3000"]));
+}
+
+#[test]
 fn seeds_of_backup_runs_violate_no_invariant() {
     assert_passes(&simulator(&["backups", "--seeds", "200"]));
 }

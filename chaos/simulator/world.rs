@@ -1,6 +1,6 @@
 //! All machines of a run, and the step that advances them by one millisecond and checks the invariants.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -56,8 +56,10 @@ pub struct World {
     pub script: Script,
     pub logs: Logs,
     pub reference: Reference,
-    pub rollback: Option<Rollback>,
-    pub damaged: Option<Damaged>,
+    /// By master.
+    pub rollbacks: BTreeMap<u64, Rollback>,
+    /// By master.
+    pub damaged: BTreeMap<u64, Damaged>,
     /// Until then a retired master whose state differed may keep the leader from sending snapshots.
     pub disputed_until: u64,
     /// Earlier contents of all disks with their times, if the plan rolls one back.
@@ -92,8 +94,8 @@ impl World {
             script: Script::default(),
             logs: Logs::default(),
             reference: Reference::new(plan.settings.has_control_plane().then(Cluster::default)),
-            rollback: None,
-            damaged: None,
+            rollbacks: BTreeMap::new(),
+            damaged: BTreeMap::new(),
             disputed_until: 0,
             copies: has(Action::RollBack).then(VecDeque::new),
             reached: BTreeSet::new(),
@@ -131,7 +133,7 @@ impl World {
 
     /// The ids of the masters that can be relied on for a quorum.
     pub fn usable(&self) -> BTreeSet<u64> {
-        let is_rolled_back = |id| self.rollback.as_ref().is_some_and(|rollback| rollback.master == id);
+        let is_rolled_back = |id| self.rollbacks.contains_key(&id);
         self.masters().map(|machine| machine.id).filter(|id| !is_rolled_back(*id) && !self.is_damaged(*id)).collect()
     }
 
@@ -221,6 +223,7 @@ impl World {
     /// Ends the process of a machine, if it has one.
     pub fn end_process(&mut self, number: usize, cuts_power: bool) -> Checked {
         self.count_paths(number);
+        self.close_lost_files(number);
         if cuts_power {
             self.machines[number].cut_power();
         } else {
@@ -244,7 +247,7 @@ impl World {
         }
     }
 
-    fn observe_disk(&mut self, number: usize) -> Checked {
+    pub fn observe_disk(&mut self, number: usize) -> Checked {
         let (machine, id) = (&self.machines[number], number as u64 + 1);
         let events = std::mem::take(&mut machine.disk().lock().events);
         if is_clone(machine) {
@@ -284,6 +287,10 @@ impl World {
         let original = &self.machines[self.machines[number].id as usize - 1];
         let must_be_refused = self.must_detect_clone && !self.tries_both_addresses && original.process.is_some();
         let may_differ = self.may_differ(self.machines[number].id);
+        let has_extra_object = self.has_extra_object(self.machines[number].id);
+        if has_started && self.rollbacks.contains_key(&(number as u64 + 1)) {
+            self.reach(Moment::Refill, number);
+        }
         let machine = &mut self.machines[number];
         if has_started && is_clone(machine) {
             ensure!(!must_be_refused, "clone-started", "a clone of m{} runs beside its original", machine.id);
@@ -300,7 +307,9 @@ impl World {
             trace::print(Detail::Writes, Some(number), format_args!("applies entry {index}"));
             self.logs.record_applied(id, index)?;
             self.reference.follow(&self.logs)?;
-            self.reference.check_served(id, index, &master.replica.shared())?;
+            if !has_extra_object {
+                self.reference.check_served(id, index, &master.replica.shared())?;
+            }
         }
         if has_started {
             if !may_differ {
@@ -325,6 +334,8 @@ impl World {
         let reason = if let Exit::Halted(error) = &exit { format!("Halted({error})") } else { format!("{exit:?}") };
         self.script.exits.insert(number, reason);
         let has_failed = machine.disk().lock().has_failed;
+        let has_written_all = machine.disk().lock().has_written_all();
+        let has_lost_files = machine.disk().lock().has_lost_files;
         let (is_expected, is_final) = match &exit {
             Exit::Stopped => (true, false),
             Exit::Failed(reason) => (has_failed && reason.contains(disk::INJECTED_ERROR), false),
@@ -332,6 +343,10 @@ impl World {
             // Such a plan shows what happens when an operator insists on starting a clone.
             Exit::Halted(_) if !self.settings.checks_invariants() => (true, !is_clone(machine)),
             Exit::Halted(error) => (is_clone(machine) && matches!(error, consensus::Error::Cloned(_)), true),
+            Exit::Salvaged(_) => {
+                machine.disk().lock().has_lost_files = false;
+                (has_lost_files || self.is_damaged(machine.id), false)
+            }
             Exit::Damaged(_) | Exit::Cleared(_) | Exit::NotRepaired => (self.is_damaged(machine.id), false),
         };
         ensure!(is_expected, "unexpected-exit", "m{}: {exit:?}", number + 1);
@@ -343,6 +358,7 @@ impl World {
         self.end_process(number, false)?;
         match exit {
             Exit::Damaged(reason) => self.machines[number].found_damage = Some(reason),
+            Exit::Salvaged(salvage) => self.rewrite(number, &salvage, has_written_all)?,
             Exit::Cleared(clearance) => self.repair(number, &clearance)?,
             _ => {}
         }

@@ -79,6 +79,13 @@ impl Engine for Handle {
         written.map_err(|error| Error::Disk { place: DIR.into(), reason: format!("writing: {error}") })
     }
 
+    fn check_files(&self) -> Result<(), Error> {
+        if self.disk.lock().has_lost_files {
+            return Err(Error::Damaged { place: DIR.into(), reason: "it was deleted".into() });
+        }
+        Ok(())
+    }
+
     fn compaction_bytes(&self) -> u64 {
         0
     }

@@ -80,6 +80,8 @@ pub struct Disk {
     session: u64,
     /// Whether the present process has met an injected error.
     pub has_failed: bool,
+    /// Whether the files that the present process has open were deleted.
+    pub has_lost_files: bool,
     pub events: Vec<Event>,
     /// How often things were read since the last time that this was taken.
     pub reads: BTreeMap<Read, u32>,
@@ -101,6 +103,7 @@ impl Disk {
             waiting: Vec::new(),
             session: 0,
             has_failed: false,
+            has_lost_files: false,
             events: Vec::new(),
             reads: BTreeMap::new(),
             sync_time,
@@ -114,6 +117,11 @@ impl Disk {
 
     pub fn visible(&self) -> &Image {
         &self.visible
+    }
+
+    /// Whether every write of the present process has completed.
+    pub fn has_written_all(&self) -> bool {
+        self.queue.is_empty() && !self.has_failed
     }
 
     /// Makes all completed writes durable, and returns the result.

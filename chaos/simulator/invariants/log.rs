@@ -141,6 +141,29 @@ impl Logs {
         Ok(())
     }
 
+    /// Records a disk that its master has written again from memory. It must keep the vote and the end of the log, which
+    /// may differ only by writes that had not completed.
+    pub fn record_rewrite(&mut self, master: u64, image: &Image, has_written_all: bool) -> Checked {
+        let before = self.disks.remove(&master).unwrap_or_default();
+        self.restore(master, image)?;
+        let after = self.disk(master);
+        after.check(master)?;
+        let had = (before.vote, before.last());
+        let has = (after.vote, after.last());
+        let is_kept = after.applied >= before.applied && (has == had || !has_written_all);
+        ensure!(is_kept, "rewrite-forgets", "m{master} had {had:?}, and has written {has:?}");
+        if after.vote != before.vote {
+            self.record_vote(master, before.vote)?;
+        }
+        for bytes in image.keys.get(&Family::Log).into_iter().flat_map(BTreeMap::values) {
+            let id = decoded(inspect::log_id(bytes))?;
+            if before.log.get(&id.index) != Some(&id) {
+                self.record_entry(master, bytes)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Records a write that has returned to the master.
     pub fn record_return(&mut self, master: u64, mutations: &Mutations) -> Checked {
         for (family, mutation) in mutations {

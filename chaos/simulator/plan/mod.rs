@@ -220,6 +220,8 @@ named! {
         Elected = "elected",
         /// Its tenure has begun.
         Tenure = "tenure",
+        /// It has started with less than it once had, after a repair or a rollback.
+        Refill = "refill",
     }
 }
 
@@ -274,6 +276,8 @@ named! {
         LoseRow = "lose-row",
         CorruptDisk = "corrupt-disk",
         Diverge = "diverge",
+        GainObject = "gain-object",
+        LoseFiles = "lose-files",
         Add = "add",
         Remove = "remove",
         Replace = "replace",
@@ -309,7 +313,7 @@ impl Action {
             // The value is the number of a node.
             Self::KillNode | Self::Drain => (0, Some(""), true),
             Self::Clone | Self::CopyDisk | Self::DamageSnapshot | Self::LoseSnapshot => (1, None, false),
-            Self::LoseRow | Self::CorruptDisk | Self::Diverge => (1, None, false),
+            Self::LoseRow | Self::CorruptDisk | Self::Diverge | Self::GainObject | Self::LoseFiles => (1, None, false),
             Self::Remove | Self::Replace | Self::Recover => (1, None, false),
             Self::Kill | Self::PowerCut | Self::Stop | Self::Freeze | Self::PauseVm | Self::Move => (1, None, true),
             Self::HangDisk | Self::FailDisk | Self::RestoreDisk => (1, None, true),
