@@ -137,14 +137,14 @@ fuzz: tools-build
 
 # Masters under virtual time and seeded faults: see docs/simulator.md. SCOPE=control adds the control plane to the log, MINUTES=60 searches
 # for longer, OPTIMIZED=1 faster after a longer build, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks
-# that planted bugs are found. SCOPE=probes, backups or replicas runs that protocol instead.
+# that planted bugs are found. SCOPE=probes, backups, clones or replicas runs that protocol instead.
 SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator \
 	$(if $(OPTIMIZED),--config chaos/simulator/optimized.toml)
 REPLAY := $(or $(SEED),$(abspath $(PLAN)))
 simulate: tools-build
 ifdef PLANTED
 	$(IN_TREE) chaos/simulator/planted.sh '$(filter-out 1,$(PLANTED))' $(SIMULATOR)
-else ifneq ($(filter probes backups replicas,$(SCOPE)),)
+else ifneq ($(filter probes backups clones replicas,$(SCOPE)),)
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator $(SCOPE) $(if $(SEED),--from $(SEED) --seeds 1)
 else
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator \
@@ -189,11 +189,11 @@ bench: tools-build tools-bench
 # The same cases on a real Kubernetes and on Barque, as root: see docs/differential.md. SUITES=writes, SEEDS=1000-1499 and
 # SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test-full` uses.
 SEEDED_SUITES := scheduler writes controllers
-SUITES ?= $(if $(SCENARIOS),kubelet,$(SEEDED_SUITES) $(if $(SEEDS),,tokens kubelet))
+SUITES ?= $(if $(SCENARIOS),kubelet,$(if $(KINDS),fields,$(SEEDED_SUITES) $(if $(SEEDS),,fields tokens kubelet)))
 differential: $(addprefix differential-,$(SUITES))
 
 ANSWERS_DIR := $(if $(RECORD),$(CURDIR)/tests/control_plane/answers,$(BARQUE_BUILD)/answers)
-$(addprefix differential-,$(SEEDED_SUITES)): differential-%: tools-build tools-kubernetes tools-nextest
+$(addprefix differential-,$(SEEDED_SUITES) fields): differential-%: tools-build tools-kubernetes tools-nextest
 	$(if $(and $(RECORD),$(SEEDS)),$(error RECORD=1 records the seeds that the tests use: omit SEEDS))
 	cd tests/control_plane && ANSWERS=$(ANSWERS_DIR) PATH="$(CLIENTS)/kubernetes/bin:$$PATH" \
 		./kubernetes.sh $(CLIENTS)/kubernetes/bin $* python3 -B -m $* kubernetes

@@ -4,7 +4,7 @@
 //! [`harness`].
 
 pub mod campaign;
-mod clock;
+pub mod clock;
 mod disk;
 pub mod fleet;
 pub mod lease;

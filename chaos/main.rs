@@ -16,6 +16,7 @@ use harness::{Cluster, Error, Shape, world};
 
 use scenario::lease::Lease;
 use scenario::network::Network;
+use scenario::overload::Overload;
 use scenario::{
     absence, api, backup, busy, database, followers, idle, leader, node, recovery, removal, repair, upgrade,
 };
@@ -105,6 +106,8 @@ enum What {
         #[arg(long)]
         untimed: bool,
     },
+    /// A runaway Deployment, large lists and stalled watches on masters with little memory; as root
+    Overload(Overload),
     /// All measurements
     Numbers(Measured),
     /// Measures SIGKILL, SIGSTOP and SIGTERM of the leader
@@ -230,6 +233,7 @@ fn main() -> ExitCode {
                 | What::Database { .. }
                 | What::Restore { .. }
                 | What::ApiAddress { .. }
+                | What::Overload(_)
         )
     );
     let outcome = network(cli.what.as_ref()).and_then(|held| {
@@ -272,7 +276,8 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         let held = campaign(&Plan { completes_round: true, ..Plan::new(minutes_long(2.0), drawn(None))? }).await?
             & rollout(3).await?
             & planted(None, None, None).await?
-            & scenario::api_address::run(1, "", true).await?;
+            & scenario::api_address::run(1, "", true).await?
+            & Overload::short().run().await?;
         return Ok(held & busy(2.0, 30).await?);
     };
     match &what {
@@ -303,6 +308,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
             absence::measure(&cluster(MASTERS, "docker")?, minutes_long(*minutes)).await
         }
         What::ApiAddress { rounds, only, untimed } => scenario::api_address::run(*rounds, only, !untimed).await,
+        What::Overload(overload) => overload.run().await,
         What::Restore { quick } => database::backups::run(*quick),
         What::Database { runs, only } => database::run(*runs, only).await,
         What::Upgrade { from, steps } => upgrade::measure(from, &Cluster::binary_beside()?, *steps).await,

@@ -13,6 +13,7 @@ pub mod leader;
 pub mod lease;
 pub mod network;
 pub mod node;
+pub mod overload;
 pub mod recovery;
 pub mod removal;
 pub mod repair;
@@ -53,7 +54,16 @@ impl Cores {
 
 /// Resident memory of a process, in MiB.
 pub fn resident(pid: i32) -> f64 {
+    memory_mib(pid, "VmRSS:")
+}
+
+/// The highest resident memory that a process has had, in MiB.
+pub fn peak_resident(pid: i32) -> f64 {
+    memory_mib(pid, "VmHWM:")
+}
+
+fn memory_mib(pid: i32, field: &str) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<f64>().ok()).map_or(f64::NAN, |kib| kib / 1_024.0)
 }

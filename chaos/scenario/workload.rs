@@ -17,7 +17,11 @@ pub const REPLICAS: usize = 6;
 
 /// Creates the Deployment unless it is there, and waits until it is available.
 pub async fn ensure(cluster: &Cluster) -> Result<(), Error> {
-    let client = cluster.gateway_client()?;
+    ensure_with(&cluster.gateway_client()?).await
+}
+
+/// As [`ensure`], in the cluster of this client.
+pub async fn ensure_with(client: &Client) -> Result<(), Error> {
     let body = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "steady"},
         "spec": {"replicas": REPLICAS, "selector": {"matchLabels": {"app": "steady"}}, "template": {
@@ -29,7 +33,7 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), Error> {
         Err(error) if !error.is_already_exists() => return Err(error.into()),
         _ => {}
     }
-    wait_available(&client, REPLICAS, Duration::from_secs(120)).await
+    wait_available(client, REPLICAS, Duration::from_secs(120)).await
 }
 
 /// Waits until so many replicas are available.

@@ -57,6 +57,11 @@ fn kubectl_writes_through_the_api_address_when_its_holder_is_killed() {
 }
 
 #[test]
+fn masters_with_one_gib_survive_a_runaway_large_lists_and_stalled_watches() {
+    chaos(&["overload", "--minutes", "1", "--only", "together", "--untimed"]);
+}
+
+#[test]
 fn injected_stale_read_is_detected() {
     let page = report_of(&["planted", "stale-read", "--seed", SEED]);
     assert!(page.contains("A rule was violated") && page.contains("<pre>"), "the report shows no excerpt");

@@ -5,6 +5,7 @@
 //! change to those does not rebuild it.
 
 pub mod browser;
+pub mod cgroup;
 mod cluster;
 mod error;
 pub mod etcd;
