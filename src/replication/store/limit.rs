@@ -8,7 +8,7 @@
 //! 2. If the state fills all the same, a write may use as much of a reserve above the limit as its [`Purpose`] deserves.
 //! 3. If the reserve is used up too, or the limit was lowered, each master has an [`Allowance`] for the way out.
 //!
-//! The reserve and the allowances of five masters add up to less than a quarter of the limit. Only
+//! The reserve and the allowances of five masters add up to about a quarter of the limit. Only
 //! [`Purpose::Unlimited`] has no bound here.
 //!
 //! Checked where a write is proposed, never where it is applied, so that masters with different limits still hold the

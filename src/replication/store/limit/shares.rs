@@ -38,15 +38,12 @@ impl<'a> Shares<'a> {
 
     /// Whether a consumer has used up its share, and may not grow.
     pub fn is_used_by(&self, consumer: &Consumer, used: Consumption) -> bool {
-        if consumer.resource.as_str() == "events" {
-            return used.bytes >= self.free / EVENTS_DIVISOR;
-        }
         let has_too_many_pending = used.pending_count >= FEW && used.pending_bytes >= self.free / PENDING_DIVISOR;
-        (consumer.controller.is_some() && has_too_many_pending) || used.bytes >= self.share(CONSUMER_FACTOR)
+        (consumer.controller.is_some() && has_too_many_pending) || self.is_too_large(consumer, used)
     }
 
-    /// Whether the whole state is as large as the smallest share.
-    pub(super) fn may_be_used(&self) -> bool {
+    /// Whether the whole state is as large as the smallest share. If not, no share is used up.
+    pub fn may_be_used(&self) -> bool {
         self.state.bytes() >= self.free / PENDING_DIVISOR
     }
 
@@ -56,9 +53,16 @@ impl<'a> Shares<'a> {
         !namespace.is_empty() && self.state.bytes_in(namespace) < self.small
     }
 
+    /// Checks the writes of a client. The share of pending pods stops only creations, because it takes updates to start
+    /// a pod, and other schedulers and virtual kubelets are clients.
     pub(super) fn check_consumers(&self, changes: &[Change]) -> Result<(), Error> {
-        let mut consumers = written(changes).filter_map(|(key, meta)| self.state.consumer_of(key, meta));
-        consumers.try_for_each(|(consumer, used)| self.check_consumer(consumer, used))
+        for (key, meta) in written(changes) {
+            let Some((consumer, used)) = self.state.consumer_of(key, meta) else { continue };
+            if self.is_too_large(consumer, used) || self.state.get(key).is_none() {
+                self.check_consumer(consumer, used)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_namespaces(&self, changes: &[Change]) -> Result<(), Error> {
@@ -96,6 +100,13 @@ impl<'a> Shares<'a> {
             return Ok(());
         }
         Err(Error::ShareUsed(format!("objects in namespace {namespace}")))
+    }
+
+    fn is_too_large(&self, consumer: &Consumer, used: Consumption) -> bool {
+        if consumer.resource.as_str() == "events" {
+            return used.bytes >= self.free / EVENTS_DIVISOR;
+        }
+        used.bytes >= self.share(CONSUMER_FACTOR)
     }
 
     fn share(&self, factor: u64) -> u64 {

@@ -89,6 +89,17 @@ async fn workload_gets_more_pods_when_its_pending_ones_start() {
 }
 
 #[tokio::test]
+async fn client_may_update_pending_pods_whose_share_is_used_up() {
+    let (store, leader) = start();
+    flood(&store, &leader, || owned("pods", "a", "web", "Pending")).await;
+    let key = store.current().list(&"pods".into()).next().unwrap().key.clone();
+    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "web", "controller": true});
+    let metadata = json!({"ownerReferences": [owner], "annotations": {"a": "x".repeat(2_000)}});
+    write(&store, &client(), put(key, metadata, "Pending")).await.unwrap();
+    write(&store, &client(), owned("pods", "a", "web", "Pending")).await.unwrap_err();
+}
+
+#[tokio::test]
 async fn each_flood_leaves_a_reserve_for_more_important_writes() {
     let (store, leader) = start();
     flood(&store, &leader, || owned("pods", "a", &base::random::uid(), "Pending")).await;
