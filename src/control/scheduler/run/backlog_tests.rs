@@ -84,6 +84,16 @@ async fn backlog_gets_the_room_when_no_replacement_comes() {
 }
 
 #[tokio::test]
+async fn backlog_gets_the_room_of_a_completed_pod_at_once() {
+    let mut stepper = filled(0, Instant::now()).await;
+    let mut completed = on("n", pod_of("shop", 0));
+    completed["status"]["phase"] = json!("Succeeded");
+    put(&stepper.store, completed).await;
+    stepper.settle().await;
+    assert_eq!(stepper.node_of("runaway-1"), "n");
+}
+
+#[tokio::test]
 async fn backlog_of_higher_priority_comes_first() {
     let mut stepper = filled(1, Instant::now()).await;
     stepper.delete("shop-0");

@@ -123,11 +123,17 @@ impl Mirror {
 
     /// Takes a pod off its node in the snapshot.
     pub fn unassign(&mut self, key: &Key) {
-        if let Some(Assigned { node, info }) = self.assigned.remove(key) {
-            self.snapshot.remove_pod(&node, &info);
+        if let Some(info) = self.free_room(key) {
             self.queue.backlogs.left_node(&info.template);
-            self.changes.freed = true;
         }
+    }
+
+    /// Takes a pod off its node without keeping the room for a replacement, and returns it.
+    fn free_room(&mut self, key: &Key) -> Option<Arc<PodInfo>> {
+        let Assigned { node, info } = self.assigned.remove(key)?;
+        self.snapshot.remove_pod(&node, &info);
+        self.changes.freed = true;
+        Some(info)
     }
 
     fn reserve(&mut self) {
@@ -193,6 +199,9 @@ impl Mirror {
     }
 
     fn sync_pod(&mut self, key: &Key, stored: Option<&Arc<Stored>>) {
+        if stored.is_some_and(|stored| has_completed(stored)) {
+            self.free_room(key);
+        }
         let stored = stored.filter(|stored| is_relevant(stored));
         if let (Some(stored), Some(known)) = (stored, self.assigned.get(key))
             && known.is_unchanged(stored)
@@ -235,6 +244,11 @@ fn is_relevant(stored: &Stored) -> bool {
     let meta = stored.meta();
     let is_pending = || !meta.deleting && matches!(meta.field("spec.schedulerName"), "" | NAME);
     !pod_phase::is_terminal(meta.field("status.phase")) && (!meta.field("spec.nodeName").is_empty() || is_pending())
+}
+
+/// Whether a pod has done its work, so that nothing replaces it. A pod that is being deleted may succeed too.
+fn has_completed(stored: &Stored) -> bool {
+    !stored.meta().deleting && stored.meta().field("status.phase") == "Succeeded"
 }
 
 /// Only the selector of a Service or a controller.
