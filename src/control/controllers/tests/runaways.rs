@@ -68,3 +68,16 @@ async fn rejected_pods_are_replaced_with_a_backoff_and_do_not_pile_up() {
         world.stop().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn stateful_set_scales_down_in_a_full_cluster_that_refuses_its_missing_pod() {
+    let world = started().await;
+    let set = world.create(workload("StatefulSet", "web", 5));
+    world.until("all pods", |world| pods_of(world, "web").len() == 5).await;
+    world.store.set_bytes_max(1);
+    world.put(vec![Change::Delete { key: Key::new("pods", "default", "web-0") }]);
+    world.edit(&set, |set| set["spec"]["replicas"] = json!(2));
+    let left = [Key::new("pods", "default", "web-1")];
+    world.until("the surplus pods are gone", |world| pods_of(world, "web") == left).await;
+    world.stop().await;
+}

@@ -124,8 +124,11 @@ pub(super) fn step(wanted: &Spec, pods: &[Replica], now: Timestamp) -> Step {
             }
             Some(pod) => !wanted.is_available(pod, now),
         };
-        if (waits && wanted.ordered) || step.create.len() == CREATIONS_MAX {
+        if waits && wanted.ordered {
             return step;
+        }
+        if step.create.len() == CREATIONS_MAX {
+            break;
         }
     }
     // Of surplus pods the last is deleted first. An unhealthy one is deleted only if all surplus pods before it are

@@ -49,6 +49,15 @@ pub(crate) struct StatefulSets {
 /// A pod of a set, as stored and as decisions read it.
 type SetPod = (Arc<Stored>, Replica);
 
+/// The outcome of an attempt to create a pod.
+enum Creation {
+    Done,
+    /// An old claim has to be deleted first.
+    Waiting,
+    /// The cluster is full.
+    NoRoom(Error),
+}
+
 impl StatefulSets {
     pub fn new(context: Context) -> Self {
         Self { context, owners: OwnerIndex::new(&STATEFUL_SETS), rejections: Rejections::new() }
@@ -134,11 +143,18 @@ impl StatefulSets {
             pods.iter().filter(|pod| step.delete.contains(&pod.1.info.name)).partition(|pod| wanted.has(pod.1.ordinal));
         let mut changed = self.delete_pods(owner, &replaced).await?;
         for &ordinal in &step.create {
-            if let Some(revision) = history.named(wanted.revision_of(ordinal)) {
-                changed |= self.create_pod(state, owner, ordinal, revision).await?;
+            let Some(revision) = history.named(wanted.revision_of(ordinal)) else { continue };
+            match self.create_pod(state, owner, ordinal, revision).await? {
+                Creation::Done => changed = true,
+                Creation::Waiting => {}
+                // The surplus pods may be what fills the cluster.
+                Creation::NoRoom(error) => {
+                    let made_room = self.delete_pods(owner, &surplus).await?;
+                    return if made_room { Ok(true) } else { Err(error) };
+                }
             }
         }
-        // Surplus pods stay while a missing one is refused.
+        // Surplus pods stay while admission refuses a missing one.
         Ok(self.delete_pods(owner, &surplus).await? || changed)
     }
 
@@ -157,15 +173,21 @@ impl StatefulSets {
         Ok(changed)
     }
 
-    /// Creates a pod and its missing claims; returns false if it has to wait for the deletion of an old claim.
-    async fn create_pod(&self, state: &State, owner: &Owner, ordinal: i64, revision: &Revision) -> Result<bool, Error> {
+    /// Creates a pod and its missing claims.
+    async fn create_pod(
+        &self,
+        state: &State,
+        owner: &Owner,
+        ordinal: i64,
+        revision: &Revision,
+    ) -> Result<Creation, Error> {
         let (stored, set) = (&owner.stored, &*owner.value);
         let name = format!("{}-{ordinal}", stored.key.name);
         let mut missing = Vec::new();
         for claim in identity::claims(set, ordinal) {
             match state.get(&claim_key(stored, &claim)) {
                 // The claim is being deleted with an earlier pod; its deletion queues the set again.
-                Some(known) if identity::is_stale(&value_of(known)?, &name) => return Ok(false),
+                Some(known) if identity::is_stale(&value_of(known)?, &name) => return Ok(Creation::Waiting),
                 Some(_) => {}
                 None => missing.push(claim),
             }
@@ -181,7 +203,7 @@ impl StatefulSets {
         };
         let claims = drafted.map_err(record_failure)?;
         match pods::commit(draft, &self.context.store).await {
-            Err(full @ Error::Invalid(_)) => return Err(record_failure(full)),
+            Err(full @ Error::Invalid(_)) => return Ok(Creation::NoRoom(record_failure(full))),
             outcome => outcome?,
         }
         for claim in claims {
@@ -189,7 +211,7 @@ impl StatefulSets {
             self.context.record_event(COMPONENT, stored, false, "SuccessfulCreate", message);
         }
         self.record(stored, "Create", format!("create Pod {name}"), None);
-        Ok(true)
+        Ok(Creation::Done)
     }
 
     /// Updates existing pods and their claims: labels of adopted pods, missing claims, and the claims' owners by the
