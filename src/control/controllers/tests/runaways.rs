@@ -81,3 +81,20 @@ async fn stateful_set_scales_down_in_a_full_cluster_that_refuses_its_missing_pod
     world.until("the surplus pods are gone", |world| pods_of(world, "web") == left).await;
     world.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_cluster_keeps_32_terminated_pods_for_each_mib() {
+    let world = started().await;
+    world.store.set_bytes_max(2 << 20);
+    for number in 0..70 {
+        let key = world.create(json!({"apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": format!("done-{number}"), "namespace": "default"},
+            "spec": {"containers": [{"name": "c", "image": "i"}]}}));
+        let mut pod = world.value(&key).unwrap();
+        pod["status"] = json!({"phase": "Succeeded"});
+        let object = Arc::new(Object::new(kind::by_kind("v1", "Pod").unwrap(), &pod).unwrap());
+        world.put(vec![Change::Put { key, object }]);
+    }
+    world.until("the oldest are deleted", |world| pods_of(world, "done").len() == 64).await;
+    world.stop().await;
+}
