@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
@@ -21,14 +22,28 @@ struct Folder {
     path: PathBuf,
     /// The path without links.
     target: PathBuf,
-    mount: u64,
+    /// The device and inode of the directory.
+    inode: (u64, u64),
+    /// The mount through which that directory was last reached.
+    mount: AtomicU64,
 }
 
 impl Folder {
     fn at(path: PathBuf) -> Result<Self, Error> {
         let target = path.canonicalize().map_err(Error::file("resolve", &path))?;
         let mount = mount_of(&target).map_err(Error::file("read", &path))?;
-        Ok(Self { path, target, mount })
+        let inode = inode_of(&target).map_err(Error::file("read", &path))?;
+        Ok(Self { path, target, inode, mount: AtomicU64::new(mount) })
+    }
+
+    /// Whether the path still leads to the same disk, even if the directory was deleted.
+    fn is_mounted(&self) -> Result<bool, Error> {
+        let mount = mount_of(&self.target).map_err(Error::file("read", &self.path))?;
+        // A bind mount of a directory onto itself changes the mount, but hides nothing.
+        if inode_of(&self.target).is_ok_and(|inode| inode == self.inode) {
+            self.mount.store(mount, Ordering::Relaxed);
+        }
+        Ok(mount == self.mount.load(Ordering::Relaxed))
     }
 }
 
@@ -46,7 +61,7 @@ impl Location {
     /// [`Error::DirectoryGone`] after a deliberate removal; [`Error::File`] if the check has failed.
     pub fn check(&self) -> Result<(), Error> {
         for folder in &self.folders {
-            if mount_of(&folder.target).map_err(Error::file("read", &folder.path))? != folder.mount {
+            if !folder.is_mounted()? {
                 return Err(Error::DirectoryGone { place: folder.path.clone(), how: "was unmounted or mounted over" });
             }
         }
@@ -75,6 +90,10 @@ impl Location {
     }
 }
 
+fn inode_of(path: &Path) -> io::Result<(u64, u64)> {
+    fs::metadata(path).map(|found| (found.dev(), found.ino()))
+}
+
 /// The mount that has `path`, or would have it once it is created. Before Linux 5.8, its device.
 fn mount_of(path: &Path) -> io::Result<u64> {
     for ancestor in path.ancestors() {
@@ -88,4 +107,24 @@ fn mount_of(path: &Path) -> io::Result<u64> {
         }
     }
     Err(ErrorKind::NotFound.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_mount_counts_as_an_unmount_only_if_the_directory_is_gone() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("data");
+        fs::create_dir(&path).unwrap();
+        let folder = Folder::at(path.clone()).unwrap();
+        let change_mount = || folder.mount.fetch_add(1, Ordering::Relaxed);
+        change_mount();
+        assert!(folder.is_mounted().unwrap(), "a bind mount onto itself");
+        fs::remove_dir(&path).unwrap();
+        assert!(folder.is_mounted().unwrap(), "a deletion after that");
+        change_mount();
+        assert!(!folder.is_mounted().unwrap());
+    }
 }
