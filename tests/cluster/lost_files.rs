@@ -140,6 +140,25 @@ fn master_whose_disk_is_unmounted_exits_with_3_and_writes_nothing_below_it() {
 }
 
 #[test]
+fn keys_are_not_written_below_their_unmounted_disk() {
+    require!(has_loop_devices(), "root and loop devices");
+    let folder = tempfile::tempdir().unwrap();
+    let disk = LoopDisk::mount(64).unwrap();
+    std::fs::create_dir(folder.path().join("m")).unwrap();
+    std::os::unix::fs::symlink(disk.point(), folder.path().join("m/pki")).unwrap();
+    let (place, _running) = lone_master(folder.path());
+    let beside = disk.point().with_file_name("");
+    shell(&beside, "umount --lazy disk");
+    // The second check that writes the record has begun after the unmount, and the keys come first in it.
+    for _ in 0..2 {
+        shell(&place.dir, "rm master.json");
+        until("the record", || place.dir.join("master.json").exists());
+    }
+    assert_eq!(disk.point().read_dir().unwrap().count(), 0);
+    shell(&beside, "mount -o loop image disk");
+}
+
+#[test]
 fn joined_master_serves_nothing_and_is_no_endpoint_until_it_has_the_state() {
     require!(testkit::precondition::kubectl().is_some(), "kubectl");
     let folder = tempfile::tempdir().unwrap();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base::{Backoff, LogLimit, Stopping};
 use consensus::Salvage;
-use identity::AuthorityBundle;
+use identity::{Authority, AuthorityBundle};
 use serde::de::DeserializeOwned;
 use tracing::{error, warn};
 
@@ -133,16 +133,7 @@ impl Keeper {
         self.location.check()?;
         let mut losses = Vec::new();
         // The keys come first: a master with a record cannot start without them.
-        self.authorities.while_unchanged(|authority| -> Result<(), Error> {
-            let path = self.dir.join(record::KEYS);
-            if let Some(loss) = find_loss(&path, |found: AuthorityBundle| found == *authority.bundle())? {
-                let _lock = self.lock_folder()?;
-                keep_aside(&path)?;
-                authority.write(&path)?;
-                losses.push(loss);
-            }
-            Ok(())
-        })?;
+        losses.extend(self.authorities.while_unchanged(|authority| self.restore_keys(authority))?);
         let path = self.dir.join(record::FILE);
         // The master records its own removal just before it stops.
         if let Some(loss) = find_loss(&path, |found: Record| Record { removed: false, ..found } == self.record)? {
@@ -158,6 +149,19 @@ impl Keeper {
             self.report(losses.join("; "));
         }
         Ok(())
+    }
+
+    /// Writes the keys again if they are lost, and returns how they were lost.
+    fn restore_keys(&self, authority: &Authority) -> Result<Option<String>, Error> {
+        let path = self.dir.join(record::KEYS);
+        let loss = find_loss(&path, |found: AuthorityBundle| found == *authority.bundle())?;
+        if loss.is_none() || !self.location.has_disk_of_keys()? {
+            return Ok(None);
+        }
+        let _lock = self.lock_folder()?;
+        keep_aside(&path)?;
+        authority.write(&path)?;
+        Ok(loss)
     }
 
     /// Creates the directory if necessary, and keeps commands such as a restore out of it.

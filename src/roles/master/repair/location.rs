@@ -16,6 +16,8 @@ pub struct Location {
     config_file: Option<PathBuf>,
     /// The master's directory, its data folder and its database. Each may be a mount point or a link.
     folders: [Folder; 3],
+    /// The directory of the key file, which may be on a disk of its own.
+    keys: Folder,
 }
 
 struct Folder {
@@ -52,7 +54,23 @@ impl Location {
     pub fn of(options: &Options) -> Result<Self, Error> {
         let data = options.dir.join(record::DATA);
         let folders = [Folder::at(options.dir.clone())?, Folder::at(data.clone())?, Folder::at(data.join("db"))?];
-        Ok(Self { dir: options.dir.clone(), config_file: options.config_file.clone(), folders })
+        let key_file = options.dir.join(record::KEYS);
+        let mut keys = key_file.canonicalize().map_err(Error::file("resolve", &key_file))?;
+        keys.pop();
+        Ok(Self {
+            dir: options.dir.clone(),
+            config_file: options.config_file.clone(),
+            folders,
+            keys: Folder::at(keys)?,
+        })
+    }
+
+    /// Whether the disk of the keys is still mounted. Otherwise they must not be written: the disk below may be unencrypted.
+    ///
+    /// # Errors
+    /// [`Error::File`] if the check has failed.
+    pub fn has_disk_of_keys(&self) -> Result<bool, Error> {
+        self.keys.is_mounted()
     }
 
     /// Checks that the master may write its files here.
