@@ -13,6 +13,7 @@ use std::time::Duration;
 use base::{Backoff, LogLimit, Stopping};
 use consensus::Salvage;
 use identity::{Authority, AuthorityBundle};
+use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use tracing::{error, warn};
 
@@ -196,6 +197,7 @@ fn find_loss<T: DeserializeOwned>(path: &Path, is_expected: impl FnOnce(T) -> bo
         Ok(true) => return Ok(None),
         Ok(false) => "it was truncated or overwritten",
         Err(error) if error.kind() == ErrorKind::NotFound => "it was deleted or renamed",
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => "the disk cannot read it",
         Err(error) => return Err(Error::file("read", path)(error)),
     };
     Ok(Some(format!("{}: {how}", path.display())))
@@ -208,4 +210,18 @@ fn keep_aside(path: &Path) -> Result<(), Error> {
         fs::rename(path, aside).map_err(Error::file("move", path))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bad_sector_counts_as_a_loss_and_other_read_errors_do_not() {
+        // Nothing is mapped at address 0, so a read from the beginning fails with EIO.
+        let loss = find_loss(Path::new("/proc/self/mem"), |_: Record| true).unwrap();
+        assert_eq!(loss.as_deref(), Some("/proc/self/mem: the disk cannot read it"));
+        let folder = tempfile::tempdir().unwrap();
+        assert!(find_loss(folder.path(), |_: Record| true).is_err());
+    }
 }
