@@ -10,7 +10,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use database::{Batch, Durability, Owner, Storage};
+use database::{Batch, Closed, Durability, Owner, Storage};
 use state::State;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -39,12 +39,19 @@ pub struct Salvage {
     log: LogCopy,
     /// The record of `rollback`.
     progress: Vec<u8>,
+    former_database: Closed,
 }
 
 impl Salvage {
     /// The file that was lost, and how.
     pub fn reason(&self) -> &str {
         &self.reason
+    }
+
+    /// For waiting until the former database has closed. RocksDB then deletes the files at its path that it does not know,
+    /// and the lock of a deleted directory keeps no new database out.
+    pub fn former_database(&self) -> &Closed {
+        &self.former_database
     }
 
     /// Makes an empty storage that of the master. Blocks.
@@ -157,6 +164,7 @@ impl FileWatch {
             applied: Applied { last, membership },
             log,
             progress: inner.monitor.encoded_record()?,
+            former_database: self.storage.closed(),
         })
     }
 }

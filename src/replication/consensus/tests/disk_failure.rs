@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use store::Proposer;
 
-use super::cluster::{Cluster, put, wait_until};
+use super::cluster::{Cluster, PATIENCE, put, wait_until};
 
 #[test]
 fn disk_failure_stops_the_master() {
@@ -26,6 +26,19 @@ fn disk_failure_stops_the_master() {
     let reason = node.fatal.lock().unwrap()[0].clone();
     assert!(reason.contains("No such file or directory"), "{reason}");
     node.block_on(|_| writing).unwrap();
+}
+
+#[test]
+fn salvage_tells_when_a_database_that_outlasts_the_shutdown_has_closed() {
+    let mut cluster = Cluster::new(1);
+    cluster.wait_leader();
+    let node = &mut cluster.nodes[0];
+    node.break_disk();
+    // The node's own handle keeps the database open, as a slow snapshot would.
+    let salvage = node.block_on(|node| async move { node.shutdown().await }).expect("a salvage");
+    assert!(!salvage.former_database().wait(Duration::ZERO));
+    node.kill();
+    assert!(salvage.former_database().wait(PATIENCE));
 }
 
 #[test]

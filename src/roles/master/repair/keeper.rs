@@ -92,6 +92,8 @@ impl Keeper {
     /// # Errors
     /// [`Error::DirectoryGone`], or the error of the attempt after `stopping`.
     pub async fn rewrite_database(self: &Arc<Self>, salvage: Salvage, stopping: &Stopping) -> Result<(), Error> {
+        // A master that must stop has no later chance, so it writes the database anyway.
+        stopping.unless(salvage.former_database().released()).await;
         let salvage = Arc::new(salvage);
         let mut retries = Backoff::doubling(CHECK_EVERY, RETRY_MAX);
         loop {
