@@ -42,7 +42,7 @@ pub async fn run(args: MasterArgs) -> Result<(), Error> {
     shutdown.trigger();
     tokio::select! {
         outcome = running => Ok(outcome?),
-        // A second signal: everything acknowledged is on disk already.
+        // A second signal: everything acknowledged is on disk already, unless lost files are being written again.
         signal = signals.next() => {
             info!(signal, "stopping immediately");
             Ok(())
