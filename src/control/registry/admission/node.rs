@@ -235,3 +235,34 @@ fn own_ips(node: &Value) -> impl Iterator<Item = &Value> {
         .filter(move |address| address["type"] == "InternalIP" || is_loopback(&address["address"]))
         .map(|address| &address["address"])
 }
+
+#[cfg(test)]
+mod tests {
+    use objects::node_claims::CLAIMS;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_senior_machine_may_overwrite_the_status_of_a_live_node() {
+        let claim = |address: &str| {
+            let location = json!({"hardware": address, "dir": "/data", "address": address});
+            json!({"id": address, "location": location})
+        };
+        let claims = json!({"agents": [claim("10.0.0.1"), claim("10.0.0.2"), claim("10.0.0.3")]});
+        let written_at = |address: &str| {
+            json!({
+                "metadata": {"annotations": {CLAIMS: claims.to_string()}},
+                "status": {
+                    "conditions": [{"type": "Ready", "status": "True"}],
+                    "addresses": [{"type": "InternalIP", "address": address}],
+                    "nodeInfo": {"bootID": address},
+                },
+            })
+        };
+        let old = written_at("10.0.0.2");
+        for (address, is_refused) in [("10.0.0.1", false), ("10.0.0.2", false), ("10.0.0.3", true)] {
+            assert_eq!(of_node("n", Some(&old), &written_at(address)).is_some(), is_refused, "{address}");
+        }
+    }
+}
