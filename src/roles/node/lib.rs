@@ -15,7 +15,7 @@ mod relocation;
 mod run;
 mod settings;
 
-pub use clones::is_clone;
+pub use clones::{is_clone, senior_machine};
 pub use error::Error;
 pub use folder::{agent_folder, sim_folder, was_simulated};
 pub use relocation::relocate;

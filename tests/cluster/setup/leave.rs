@@ -1,6 +1,8 @@
 //! `barque leave`, and the kubeconfigs of members. Containers are simulated where there are pods.
 //! These hosts have no router and no volumes: `tests/machines/cases/removal.py` checks their removal.
 
+use objects::node_claims::CLAIMS;
+use serde_json::json;
 use testkit::{precondition, require, until};
 
 use crate::setup::hosts::{Host, Lan, REQUIREMENTS, Run, is_supported};
@@ -191,4 +193,25 @@ fn clone_of_a_master_with_a_node_leaves_and_joins_without_harm_to_its_original()
     kubectl(&original, "wait --for=condition=Ready node/alpha node/beta pod/p").ok();
     assert!(!kubectl(&original, "get nodes").ok().contains("SchedulingDisabled"));
     clone.barque(&["leave"]).ok();
+}
+
+#[test]
+fn clone_that_has_just_taken_the_node_over_leaves_only_with_force_and_keeps_the_node() {
+    require!(is_supported(), "{REQUIREMENTS}");
+    require!(precondition::kubectl().is_some(), "kubectl");
+    let lan = Lan::new();
+    let master = lan.host(1, "alpha");
+    let clone = lan.host(2, "beta");
+    master.barque(&["init", "--role", "master"]).ok();
+    let token = token_in(&master.barque(&["token", "create", "--role", "node", "--print-join-command"]).ok());
+    clone.barque(&["join", &token]).ok();
+    // The claim of an original that is switched off.
+    let location = json!({"hardware": "original", "dir": "/original", "address": "192.0.2.9"});
+    let claims = json!({"agents": [{"id": "original", "location": location}]});
+    kubectl(&master, &format!("annotate node beta --overwrite '{CLAIMS}={claims}'")).ok();
+
+    clone.barque(&["leave"]).refused("at 192.0.2.9");
+    assert!(clone.barque(&["leave", "--force"]).ok().contains("The cluster was not changed"));
+    assert_clean(&clone);
+    assert!(!kubectl(&master, "get node beta").ok().contains("SchedulingDisabled"));
 }

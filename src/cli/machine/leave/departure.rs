@@ -30,6 +30,8 @@ pub enum Obstacle {
     NeededForQuorum(String),
     /// This master answers at that address although the machine's service is stopped: the machine is probably a clone.
     RunsElsewhere(String),
+    /// The machine at this address can still take the node back: this one is a clone, or has its disk.
+    NodeClaimed(IpAddr),
     /// The cluster has a quorum and counts on this master, but a check failed.
     Failed(String),
 }
@@ -63,6 +65,8 @@ struct OwnNode {
     name: String,
     uid: Option<String>,
     workloads: Workloads,
+    /// The address of a machine from which this one has just taken the node over.
+    senior_machine: Option<IpAddr>,
 }
 
 impl Departure {
@@ -105,12 +109,15 @@ impl Departure {
             }
         }
         let is_clone = member.node.as_ref().is_some_and(|own| node::is_clone(&own.dir));
-        let (node, node_name) = match member.node.as_ref().and_then(|node| node.record.as_ref()) {
-            Some(record) if !is_clone => {
-                quorum::guard(&client, own_node(&client, &record.name)).await.map_err(failed)?
+        let (node, node_name) = match &member.node {
+            Some(member::Node { dir, record: Some(record), .. }) if !is_clone => {
+                quorum::guard(&client, own_node(&client, &record.name, dir)).await.map_err(failed)?
             }
             _ => (None, None),
         };
+        if let Some(address) = node.as_ref().and_then(|own| own.senior_machine) {
+            return Err(Obstacle::NodeClaimed(address));
+        }
         Ok(Self { client, master, node, node_name, is_clone })
     }
 
@@ -239,11 +246,13 @@ fn connect(member: &Member, seen: &[String]) -> Result<Client, Error> {
 }
 
 /// The Node of this name, unless it is gone or another machine has taken it over; and the name, unless the latter.
-async fn own_node(client: &Client, name: &str) -> Result<(Option<OwnNode>, Option<String>), Error> {
-    let node: Node = match client.json(Call::get(format!("/api/v1/nodes/{name}")).deadline(quorum::DEADLINE)).await {
+async fn own_node(client: &Client, name: &str, dir: &Path) -> Result<(Option<OwnNode>, Option<String>), Error> {
+    let object = match client.json(Call::get(format!("/api/v1/nodes/{name}")).deadline(quorum::DEADLINE)).await {
         Err(error) if error.is_not_found() => return Ok((None, Some(name.to_owned()))),
-        found => decode(found?, "the Node")?,
+        found => found?,
     };
+    let senior_machine = node::senior_machine(dir, &object);
+    let node: Node = decode(object, "the Node")?;
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     // The copy of a running VM has the boot id of its original, which alone can keep the Node ready.
     let has_agent = systemd::state(systemd::NODE).await?.active_state == "active";
@@ -251,7 +260,8 @@ async fn own_node(client: &Client, name: &str) -> Result<(Option<OwnNode>, Optio
     if is_of_another_machine(&node, boot, |address| UdpSocket::bind((address, 0)).is_ok()) {
         return Ok((None, None));
     }
-    let own = OwnNode { name: name.to_owned(), uid: node.metadata.uid, workloads: drain::survey(client, name).await? };
+    let workloads = drain::survey(client, name).await?;
+    let own = OwnNode { name: name.to_owned(), uid: node.metadata.uid, workloads, senior_machine };
     Ok((Some(own), Some(name.to_owned())))
 }
 

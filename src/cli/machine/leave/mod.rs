@@ -170,6 +170,14 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
             "barque-master is stopped here, but this master answers at {address}. If this machine is a clone, add --force \
              to clean it without changing the cluster; if the master was started by hand, stop it first"
         ))),
+        Obstacle::NodeClaimed(address) if force => {
+            Ok(format!("The cluster was not changed: start the machine at {address}, which is still a member."))
+        }
+        Obstacle::NodeClaimed(address) => Err(refusal(&format!(
+            "this node last ran on another machine, at {address}, which can still take it back. If this machine is a \
+             clone, add --force to clean it without changing the cluster; if its disk was moved here, run `barque leave` \
+             again once the agent has run for ten minutes"
+        ))),
         Obstacle::LastMaster if force => {
             Ok("It was the last master: any other machine needs `barque leave --force`.".into())
         }
@@ -247,6 +255,7 @@ mod tests {
             (Obstacle::NeededForQuorum("m2 is down".into()), "barque master remove NAME", None),
             (Obstacle::Failed("timed out".into()), "timed out", None),
             (Obstacle::RunsElsewhere("10.0.0.1:6443".into()), "is a clone", Some("was not changed")),
+            (Obstacle::NodeClaimed([10, 0, 0, 1].into()), "is a clone", Some("was not changed")),
         ] {
             let error = overrule(&obstacle, false, &Member::default()).unwrap_err().to_string();
             assert!(error.contains(refused) && error.ends_with("Nothing was changed"), "{error}");

@@ -6,6 +6,6 @@ mod records;
 mod refusal;
 
 pub(crate) use claim::NodeClaim;
-pub use records::is_clone;
 pub(crate) use records::lock;
+pub use records::{is_clone, senior_machine};
 pub(crate) use refusal::{check_not_refused, withdraw};

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use base::files::DiskError;
-use objects::node_claims::Location;
+use objects::node_claims::{Claims, Location};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tracing::warn;
 
 use crate::{Error, Settings};
@@ -65,6 +66,12 @@ pub(super) fn refusal_path(dir: &Path) -> PathBuf {
 pub fn is_clone(dir: &Path) -> bool {
     let has_run_elsewhere = |last: Start| location(dir, last.location.address).is_other_machine(&last.location);
     refusal_path(dir).exists() || Start::last(dir).is_some_and(has_run_elsewhere)
+}
+
+/// The address of another machine that can still take its `node` back from the agent in `dir`.
+pub fn senior_machine(dir: &Path, node: &Value) -> Option<IpAddr> {
+    let own = Start::last(dir)?.location;
+    Claims::of(node).senior().filter(|senior| senior.is_other_machine(&own)).map(|senior| senior.address)
 }
 
 /// Locks a data directory until the file is closed. A second agent there would be refused as a clone, and would stop the
