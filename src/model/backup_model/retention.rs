@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+
+/// A longer gap between two backups may be a jump of the clock. A quarterly schedule stays below it.
+const GAP_MAX: SignedDuration = SignedDuration::from_hours(100 * 24);
+/// A longer gap is believed once backups have continued for this long.
+const GAP_DOUBTED_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 /// The numbers of backups to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,12 +43,11 @@ impl Retention {
     /// The positions to keep among backups with these times, which are in the order of their creation.
     pub(crate) fn kept(&self, times: &[Timestamp]) -> BTreeSet<usize> {
         let mut kept: BTreeSet<usize> = (0..times.len()).rev().take(self.last.max(1).into()).collect();
+        let Some(&newest) = times.last() else { return kept };
         let mut by_time: Vec<usize> = (0..times.len()).collect();
         by_time.sort_by_key(|&position| times[position]);
-        // Backups with later times than the newest have periods of their own: it is not known whether the clock was wrong
-        // then or is now.
-        let (past, future) = by_time.split_at(by_time.partition_point(|&position| times.get(position) <= times.last()));
-        for positions in [past, future] {
+        // The backups on each side of a jump have periods of their own: it is not known on which side the clock was wrong.
+        for positions in by_time.chunk_by(|&earlier, &later| !is_jump(times[earlier], times[later], newest)) {
             let sorted: Vec<Timestamp> = positions.iter().map(|&position| times[position]).collect();
             kept.extend(self.firsts_of_periods(&sorted).into_iter().map(|at| positions[at]));
         }
@@ -64,4 +68,13 @@ impl Retention {
         }
         kept
     }
+}
+
+/// Whether the clock may have jumped between two backups that are neighbors in time. `newest` is the time of the backup
+/// that was created last.
+fn is_jump(earlier: Timestamp, later: Timestamp, newest: Timestamp) -> bool {
+    if later > newest {
+        return earlier <= newest;
+    }
+    later.duration_since(earlier) > GAP_MAX && newest.duration_since(later) < GAP_DOUBTED_FOR
 }

@@ -146,6 +146,18 @@ fn backup_from_a_wrong_clock_displaces_no_other_after_the_correction() {
 }
 
 #[test]
+fn prune_under_a_wrong_clock_expires_no_earlier_backup_for_a_week() {
+    let retention = Retention { last: 1, ..Retention::default() };
+    let right: Vec<Timestamp> = (0..200 * 24).map(|hour| at(60 * hour)).collect();
+    let before = retention.kept(&right);
+    for (from_day, days, keeps_all) in [(-1_000, 6, true), (1_000, 6, true), (1_000, 9, false)] {
+        let wrong = (from_day..from_day + days).map(|day| at(day * 1_440));
+        let times: Vec<Timestamp> = right.iter().copied().chain(wrong).collect();
+        assert_eq!(retention.kept(&times).is_superset(&before), keeps_all, "{days} days from day {from_day}");
+    }
+}
+
+#[test]
 fn time_includes_all_of_its_last_field() {
     for (typed, time) in [
         ("2026-12-01", "23:59:59"),
