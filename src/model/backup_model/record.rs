@@ -2,6 +2,7 @@
 //!
 //! A backup counts once it is in the catalog. A snapshot that a failed or revoked run leaves in the store is never used.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -103,7 +104,17 @@ impl Record {
 
     /// The newest backup, or the newest one that is not after `at`, to the second.
     pub fn backup_at(&self, at: Option<Timestamp>) -> Option<&Backup> {
-        self.backups.iter().rfind(|backup| backup.is_as_of(at))
+        self.backups_as_of(at).first().copied()
+    }
+
+    /// All backups, or those that are not after `at`, the newest first.
+    pub fn backups_as_of(&self, at: Option<Timestamp>) -> Vec<&Backup> {
+        let mut backups: Vec<&Backup> = self.backups.iter().rev().filter(|backup| backup.is_as_of(at)).collect();
+        if at.is_some() {
+            // In the order of creation, a backup from a clock that was behind would hide all that were made before it.
+            backups.sort_by_key(|backup| Reverse(backup.time));
+        }
+        backups
     }
 
     /// The newest backup, if it is in the current repository.

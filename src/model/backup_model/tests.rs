@@ -158,6 +158,15 @@ fn prune_under_a_wrong_clock_expires_no_earlier_backup_for_a_week() {
 }
 
 #[test]
+fn backup_from_a_clock_that_was_behind_hides_no_earlier_one() {
+    let mut record = Claim::new(json!({})).record;
+    record.backups = [0, 60, -1_000_000].map(|minute| Backup { time: at(minute), ..Backup::default() }).into();
+    for (wanted, found) in [(Some(30), 0), (Some(90), 60), (Some(-1), -1_000_000), (None, -1_000_000)] {
+        assert_eq!(record.backup_at(wanted.map(at)).map(|backup| backup.time), Some(at(found)), "{wanted:?}");
+    }
+}
+
+#[test]
 fn time_includes_all_of_its_last_field() {
     for (typed, time) in [
         ("2026-12-01", "23:59:59"),

@@ -29,7 +29,7 @@ pub(super) async fn get(
 
 async fn find(service: Arc<Service>, name: String, at: Option<Timestamp>) -> Result<NamespaceBackup, Status> {
     let opened = service.open().await?;
-    for backup in opened.source(&Subject::STATE)?.backups.iter().rev().filter(|backup| backup.is_as_of(at)) {
+    for backup in opened.source(&Subject::STATE)?.backups_as_of(at) {
         let failed = |reason: String| {
             refused(format!("failed to read the backup of {:.0}: {reason}. --at selects an earlier one", backup.time))
         };
