@@ -54,7 +54,7 @@ pub(super) async fn survey(scratch: &Path, recovery: &Recovery) -> Result<Survey
     let mut backups = list_backups(recovery, &generations).await?;
     let mut lost = None;
     if owner.is_some()
-        && let Some(last) = newest::unlisted(&*bucket, &backups).await.map_err(failed)?
+        && let Some(last) = newest::unlisted(&*bucket, &backups, base::clock::now()).await.map_err(failed)?
     {
         if has_snapshot(&*bucket, &last).await.map_err(failed)? {
             backups.push(last);

@@ -43,10 +43,13 @@ pub(super) async fn sort(bucket: &dyn Bucket, backups: &mut [Backup], now: Times
 }
 
 /// The backup that the file names, if it is newer than all that are `listed`. The store may have lost that backup, and
-/// a restore then has to say so.
-pub(super) async fn unlisted(bucket: &dyn Bucket, listed: &[Backup]) -> Result<Option<Backup>, Error> {
+/// a restore then has to say so. As in [`sort`], a backup from a clock that was ahead is not newer.
+pub(super) async fn unlisted(bucket: &dyn Bucket, listed: &[Backup], now: Timestamp) -> Result<Option<Backup>, Error> {
     let Some(Content { generation, time, snapshot }) = read(bucket).await? else { return Ok(None) };
-    let is_older = |one: &Backup| one.snapshot != snapshot && (one.generation, one.time) < (generation, time);
+    let is_older = |one: &Backup| {
+        let is_plausible = !objects::time::is_ahead(one.time, now.max(time));
+        one.snapshot != snapshot && (one.generation, is_plausible, one.time) < (generation, true, time)
+    };
     if !listed.iter().all(is_older) {
         return Ok(None);
     }
@@ -85,15 +88,18 @@ mod tests {
         let location = Location::Directory { path: root.path().to_owned() };
         let store = bucket::open(&Destination { location, credentials: None, ca: None }).unwrap();
         store.create("owners/1", "".into()).await.unwrap();
-        assert_eq!(unlisted(&*store, &[]).await, Ok(None));
+        let now = backup(5_000).time;
+        assert_eq!(unlisted(&*store, &[], now).await, Ok(None));
 
         write(&*store, &backup(1)).await.unwrap();
         write(&*store, &backup(2)).await.unwrap();
-        assert_eq!(unlisted(&*store, &[backup(1)]).await, Ok(Some(backup(2))));
-        assert_eq!(unlisted(&*store, &[backup(1), backup(2)]).await, Ok(None));
-        assert_eq!(unlisted(&*store, &[backup(3)]).await, Ok(None));
+        assert_eq!(unlisted(&*store, &[backup(1)], now).await, Ok(Some(backup(2))));
+        assert_eq!(unlisted(&*store, &[backup(1), backup(2)], now).await, Ok(None));
+        assert_eq!(unlisted(&*store, &[backup(3)], now).await, Ok(None));
+        assert_eq!(unlisted(&*store, &[backup(4_000)], now).await, Ok(None));
+        assert_eq!(unlisted(&*store, &[backup(90_000)], now).await, Ok(Some(backup(2))), "from a clock that was ahead");
 
         store.replace(PATH, "{".into()).await.unwrap();
-        assert_eq!(unlisted(&*store, &[]).await, Ok(None));
+        assert_eq!(unlisted(&*store, &[], now).await, Ok(None));
     }
 }
