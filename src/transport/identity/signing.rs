@@ -421,6 +421,14 @@ mod tests {
     }
 
     #[test]
+    fn key_from_a_clock_that_was_ahead_signs_at_once() {
+        let first = ring(0);
+        let both = first.renewed(at(1_000 * DAY)).unwrap().expect("a second key");
+        let token = both.sign(&json!({}), at(DAY)).unwrap();
+        assert!(first.verify(&token).is_err() && both.verify(&token).is_ok());
+    }
+
+    #[test]
     fn compromised_key_is_replaced_at_once_and_removed_later() {
         let first = ring(0);
         let old = first.sign(&json!({}), at(1)).unwrap();

@@ -201,3 +201,22 @@ fn force(status: &mut Value, kind: &str, value: &str, reason: &str, message: &st
         all.compact_sort_by_key(|one| one["type"] == kind);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_jump_during_a_rollout_restarts_its_deadline() {
+        let began = Timestamp::from_second(1_800_000_000).unwrap();
+        let now = Timestamp::from_second(1_900_000_000).unwrap();
+        for (reason, corrected, expected) in
+            [("ReplicaSetUpdated", now, now), ("ReplicaSetUpdated", began, began), (DONE, now, began)]
+        {
+            let mut status = json!({});
+            force(&mut status, PROGRESSING, "True", reason, "message", began);
+            restart_after_jump(&mut status, now, |_| corrected);
+            assert_eq!(conditions::field(&status, PROGRESSING, "lastUpdateTime"), time::format(expected), "{reason}");
+        }
+    }
+}
