@@ -190,7 +190,7 @@ pub fn run_with(
     })
 }
 
-/// Starts the master, and runs it until it is `stopping`, fails, or has written its database again and must start anew.
+/// Starts the master, and runs it until it is `stopping`, fails, or must restart with a rewritten database.
 async fn serve(
     options: &Options,
     overrides: Overrides,
