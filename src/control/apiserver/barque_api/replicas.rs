@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::context::RequestContext;
-use crate::http::body::Incoming;
+use crate::http::body::{self, Incoming};
 use crate::http::reply::{self, Response};
 
 /// The largest request: a record and a report take about 1 KiB.
@@ -56,9 +56,11 @@ pub async fn promote(context: &RequestContext, body: Incoming) -> Result<Respons
     Ok(reply::value(200, &json!({"volume": volume, "node": node})))
 }
 
+/// Reads a request without reserving memory for it: like a heartbeat, a failover lease must not wait.
 async fn decode<T: DeserializeOwned>(context: &RequestContext, body: Incoming) -> Result<T, Status> {
-    serde_json::from_slice(&context.read_body(body, BYTES_MAX).await?)
-        .map_err(|error| Status::bad_request(format!("invalid request body: {error}")))
+    let bytes = body::read(body, BYTES_MAX).await?;
+    context.confirm_credential().await?;
+    serde_json::from_slice(&bytes).map_err(|error| Status::bad_request(format!("invalid request body: {error}")))
 }
 
 fn epoch(context: &RequestContext) -> u64 {

@@ -109,6 +109,15 @@ async fn health_checks_and_nodes_are_served_while_the_budget_is_exceeded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failover_message_of_a_node_beyond_its_share_is_read() {
+    let world = World::with(options(), Stopping::never()).await;
+    let account = world.api.account(&node("n"), Arc::default());
+    let _held = [BUDGET; 3].map(|bytes| account.charge(bytes));
+    let answer = world.send(node("n"), "POST", replica_model::api::EXCHANGE, &[], b"malformed").await;
+    assert_eq!(answer.code, 400, "{}", answer.text);
+}
+
+#[tokio::test(start_paused = true)]
 async fn watch_that_waits_for_memory_delivers_each_change_once_in_bounded_batches() {
     let world = filled().await;
     let path = format!("{CM}?watch=1&resourceVersion={}", world.api.store.shared().revision());
