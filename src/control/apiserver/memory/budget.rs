@@ -225,6 +225,11 @@ impl Account {
         self.share().allows(self.counted(bytes))
     }
 
+    /// Whether so many bytes fit, and are few enough to be allocated before they are charged.
+    pub fn fits_unreserved(&self, bytes: usize) -> bool {
+        bytes <= SMALL_BYTES && self.fits(bytes)
+    }
+
     fn enqueue(&self, bytes: usize, stage: Stage) -> Ticket {
         let Parties { budget, holder, .. } = &*self.0;
         let (grant, granted) = oneshot::channel();

@@ -87,6 +87,17 @@ async fn unread_responses_lead_to_429_for_large_requests_of_their_user_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn response_to_a_small_get_is_charged_until_it_is_read() {
+    let world = World::with(options(), Stopping::never()).await;
+    world.post(CM, &config_map("small")).await.expect(201);
+    let response = world.open(admin(), "GET", &format!("{CM}/small"), &[], b"").await;
+    let charged = world.api.memory.used();
+    let length = response.into_body().collect().await.unwrap().to_bytes().len();
+    assert_eq!(charged, length);
+    assert_eq!(world.api.memory.used(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lists_beyond_the_budget_wait_and_are_complete() {
     let world = filled().await;
     let expected = world.get(CM).await.text;

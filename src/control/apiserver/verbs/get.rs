@@ -18,16 +18,22 @@ pub async fn get(context: &RequestContext, target: &Target) -> Result<Response, 
     let mut stored = state.get(&key).cloned().ok_or_else(|| target.not_found())?;
     drop(state);
     let bytes = stored.object.bytes().len();
-    let mut reservation = match context.memory.try_reserve(bytes) {
-        Some(reservation) => reservation,
-        None => {
-            drop(stored);
-            let reservation = context.reserve(bytes).await?;
-            stored = context.api.store.shared().get(&key).cloned().ok_or_else(|| target.not_found())?;
-            reservation
-        }
+    // Most objects are small. Charging only their response halves the updates of the counters that all threads share.
+    let _reservation = if context.memory.fits_unreserved(bytes) {
+        None
+    } else {
+        let mut reservation = match context.memory.try_reserve(bytes) {
+            Some(reservation) => reservation,
+            None => {
+                drop(stored);
+                let reservation = context.reserve(bytes).await?;
+                stored = context.api.store.shared().get(&key).cloned().ok_or_else(|| target.not_found())?;
+                reservation
+            }
+        };
+        reservation.set_awaits_client(false);
+        Some(reservation)
     };
-    reservation.set_awaits_client(false);
     let shown = context.api.registry.conversions.read_one(&target.kind, stored, context.deadline).await?;
     Ok(metered::charge(&context.memory, context.reply(&target.kind, 200, &shown)?))
 }
