@@ -50,15 +50,7 @@ impl Reporter {
     /// The present facts.
     pub fn facts(&self) -> MemoryFacts {
         let record = self.wanted(&self.store.shared());
-        let smallest = record.masters.values().min_by_key(|master| master.memory_bytes).unwrap_or(&self.own);
-        MemoryFacts {
-            budget_bytes: self.own.memory_bytes,
-            resident_bytes: machine::resident_bytes(),
-            is_limit_configured: self.configured.is_some(),
-            smallest_master: smallest.name.clone(),
-            smallest_budget_bytes: smallest.memory_bytes,
-            capacity_bytes: Budget::of(smallest.memory_bytes).state,
-        }
+        MemoryFacts::new(&self.own, self.configured.is_some(), &record, machine::resident_bytes())
     }
 
     /// Keeps the record and the limit up to date, until `stopping`.
