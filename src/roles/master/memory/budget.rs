@@ -70,7 +70,9 @@ impl Budget {
 /// A size of the state for operators, such as "102 MiB of objects (about 13,000 pods)".
 pub fn describe_capacity(state_bytes: u64) -> String {
     let thousands = (state_bytes / POD_BYTES / 1000).max(1);
-    format!("{} MiB of objects (about {thousands},000 pods)", state_bytes / MIB)
+    let grouped =
+        if thousands < 1000 { thousands.to_string() } else { format!("{},{:03}", thousands / 1000, thousands % 1000) };
+    format!("{} MiB of objects (about {grouped},000 pods)", state_bytes / MIB)
 }
 
 #[cfg(test)]
@@ -83,6 +85,7 @@ mod tests {
         assert_eq!(limits, [16, 30, 102, 565, 2048]);
         assert_eq!(Budget::of(400 * MIB).state_limit(Some(4096 * MIB)), 4096 * MIB);
         assert_eq!(describe_capacity(102 * MIB), "102 MiB of objects (about 13,000 pods)");
+        assert_eq!(describe_capacity(8192 * MIB), "8192 MiB of objects (about 1,048,000 pods)");
     }
 
     #[test]
