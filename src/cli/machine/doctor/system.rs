@@ -16,6 +16,8 @@ use crate::machine::{self, program};
 
 /// Less available memory gives a warning, in bytes: master, agent and Docker together need about this much.
 const MEMORY_MIN: u64 = 256 << 20;
+/// The least memory that a master is known to stay within.
+const MASTER_MEMORY_MIN: u64 = 400 << 20;
 /// `timedatectl` hangs where D-Bus is broken, and its answer is not worth a long wait.
 const CLOCK_DEADLINE: Duration = Duration::from_secs(3);
 
@@ -145,6 +147,13 @@ fn memory(meminfo: &str) -> Check {
 }
 
 fn master_memory(budget: Budget, state_mib_max: Option<u64>) -> Check {
+    if budget.memory < MASTER_MEMORY_MIN {
+        return Warning.check(
+            "memory.master",
+            format!("A master may use {}, but needs {}.", probe::size(budget.memory), probe::size(MASTER_MEMORY_MIN)),
+            "Add memory, or raise MemoryMax= of the master's unit:\n  systemctl edit barque-master",
+        );
+    }
     let fits =
         format!("A master may use {}, enough for {}", probe::size(budget.memory), describe_capacity(budget.state));
     match state_mib_max {
@@ -173,6 +182,12 @@ fn clock(synchronized: Option<&str>) -> Check {
 mod tests {
     use super::super::check::Status;
     use super::*;
+
+    #[test]
+    fn master_with_less_than_the_least_memory_warns() {
+        master_memory(Budget::of(200 << 20), None).assert(Warning, "200 MiB, but needs 400 MiB");
+        master_memory(Budget::of(400 << 20), None).assert(Status::Ok, "30 MiB of objects");
+    }
 
     #[test]
     fn state_limit_that_does_not_fit_in_memory_warns() {
