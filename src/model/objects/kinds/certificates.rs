@@ -74,7 +74,7 @@ pub(super) static POD_CERTIFICATE_REQUEST: Declaration = Declaration {
     selectable_fields: &["spec.signerName", "spec.podName", "spec.nodeName"],
     validate: Some(|faults, value| {
         let spec = &value["spec"];
-        signer_name(faults, &spec["signerName"]);
+        signer_name(faults, "spec.signerName", &spec["signerName"]);
         for key in ["podName", "podUID", "serviceAccountName", "serviceAccountUID", "nodeName", "nodeUID"] {
             faults.needs(&format!("spec.{key}"), &spec[key]);
         }
@@ -145,7 +145,7 @@ fn request(faults: &mut Faults, value: &Value) {
             faults.duplicate(&path, usage);
         }
     }
-    signer_name(faults, &spec["signerName"]);
+    signer_name(faults, "spec.signerName", &spec["signerName"]);
     let seconds = &spec["expirationSeconds"];
     if seconds.as_i64().is_some_and(|seconds| seconds < SECONDS_MIN) {
         faults.invalid(
@@ -158,8 +158,8 @@ fn request(faults: &mut Faults, value: &Value) {
 }
 
 /// Validates the name of a signer. Any qualified name with a domain is tolerated.
-fn signer_name(faults: &mut Faults, name: &Value) {
-    let check = |faults: &mut Faults| faults.needs_name("spec.signerName", name, names::signer_name);
+pub(super) fn signer_name(faults: &mut Faults, path: &str, name: &Value) {
+    let check = |faults: &mut Faults| faults.needs_name(path, name, names::signer_name);
     if names::domain_prefixed_path(values::text(name)).is_empty() {
         faults.tolerate(check);
     } else {
@@ -246,7 +246,7 @@ fn bundle(faults: &mut Faults, value: &Value) {
             faults.invalid("metadata.name", &json!(name), detail);
         }
     } else {
-        signer_name(faults, &spec["signerName"]);
+        signer_name(faults, "spec.signerName", &spec["signerName"]);
         let prefix = format!("{}:", signer.replace('/', ":"));
         if !name.starts_with(&prefix) {
             let detail = format!("ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}");

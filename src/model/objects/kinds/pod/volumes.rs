@@ -8,6 +8,7 @@ use std::fmt::Display;
 use serde_json::{Value, json};
 
 use super::{downward_api, security};
+use crate::kinds::certificates::signer_name;
 use crate::kinds::label_selector;
 use crate::kinds::persistent_volume::claim_spec;
 use crate::quantity::Quantity;
@@ -171,11 +172,7 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
                     (false, false) => faults.invalid(&path, part, "only one of name and signerName may be used"),
                     (true, true) => faults.required(&path, "either name or signerName must be specified"),
                     (true, false) => {
-                        faults.needs_name(
-                            &format_args!("{path}.signerName"),
-                            &part["signerName"],
-                            names::domain_prefixed_path,
-                        );
+                        signer_name(faults, &format!("{path}.signerName"), &part["signerName"]);
                         label_selector::validate(faults, &format!("{path}.labelSelector"), &part["labelSelector"]);
                     }
                     (false, true) => drop(faults.needs(&format_args!("{path}.name"), &part["name"])),

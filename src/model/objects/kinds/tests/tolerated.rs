@@ -63,3 +63,12 @@ fn empty_string_gets_a_warning_only_in_a_pointer_field() {
     assert!(matches!(&warnings[..], [only] if only.starts_with("spec.ports[0].appProtocol: ")), "{warnings:?}");
     assert!(validation::sent_warnings(kind, Some(&service), &service).is_empty());
 }
+
+#[test]
+fn projected_trust_bundle_may_name_a_signer_with_a_long_path() {
+    for (signer, is_accepted) in [(format!("example.com/team.{}", "a".repeat(63)), true), ("signer".into(), false)] {
+        let source = json!({"clusterTrustBundle": {"signerName": signer, "path": "ca.pem"}});
+        let errors = refusals("Pod", json!({"spec": {"volumes": [{"name": "v", "projected": {"sources": [source]}}]}}));
+        assert_eq!(errors.iter().all(|error| !error.contains("signerName")), is_accepted, "{errors:?}");
+    }
+}
