@@ -48,6 +48,8 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
+const OPPOSITE_SCOPES: [(&str, &str); 2] = [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")];
+
 fn quota(faults: &mut Faults, value: &Value) {
     let spec = &value["spec"];
     counted(faults, "spec.hard", &spec["hard"]);
@@ -58,7 +60,7 @@ fn quota(faults: &mut Faults, value: &Value) {
             suits(faults, "spec.scopes", &spec["scopes"], values::text(scope), &spec["hard"]);
         }
     }
-    for (one, other) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
+    for (one, other) in OPPOSITE_SCOPES {
         if scopes.contains(&one) && scopes.contains(&other) {
             faults.invalid("spec.scopes", &spec["scopes"], "conflicting scopes");
         }
@@ -88,6 +90,11 @@ fn quota(faults: &mut Faults, value: &Value) {
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             _ => faults.invalid(&format!("{path}.operator"), &term["operator"], "not a valid selector operator"),
+        }
+    }
+    for (one, other) in OPPOSITE_SCOPES {
+        if selected.contains(&one) && selected.contains(&other) {
+            faults.tolerate(|faults| faults.invalid(path, &spec["scopeSelector"], "conflicting scopes"));
         }
     }
     for key in ["hard", "used"] {

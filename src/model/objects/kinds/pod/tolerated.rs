@@ -28,6 +28,7 @@ pub(in crate::kinds) fn validate(faults: &mut Faults, prefix: &str, pod: &Value)
     annotations(faults, prefix, pod);
     hostname_override(faults, &path, spec);
     operating_system(faults, &path, spec, &spec["securityContext"]);
+    seccomp_profile(faults, &path, spec, &pod["metadata"]["annotations"][POD_SECCOMP]);
     pod_level_resources(faults, &path, spec);
     for (path, source) in list(&format_args!("{path}.volumes"), &spec["volumes"]) {
         volume(faults, &path, source);
@@ -41,6 +42,10 @@ pub(in crate::kinds) fn validate(faults: &mut Faults, prefix: &str, pod: &Value)
             resources(faults, &path, &container["resources"]);
             env_files(faults, &path, container, &volumes);
             operating_system(faults, &path, spec, &container["securityContext"]);
+            if !container["securityContext"]["seccompProfile"].is_null() {
+                let annotation = format!("{CONTAINER_SECCOMP}{}", text(container, "name"));
+                seccomp_profile(faults, &path, container, &pod["metadata"]["annotations"][annotation.as_str()]);
+            }
             if spec["hostUsers"] == false && !container["volumeDevices"].is_null() {
                 faults.forbidden(&format_args!("{path}.volumeDevices"), "when `hostUsers` is false");
             }
@@ -67,6 +72,21 @@ fn annotations(faults: &mut Faults, prefix: &str, pod: &Value) {
                 None => faults.one_of(&path(), value, &["docker/default", "runtime/default", "unconfined"]),
             }
         }
+    }
+}
+
+/// Validates that the seccomp profile of a pod spec or container agrees with its deprecated annotation.
+fn seccomp_profile(faults: &mut Faults, path: &str, owner: &Value, annotation: &Value) {
+    let Some(annotation) = annotation.as_str() else { return };
+    let profile = &owner["securityContext"]["seccompProfile"];
+    let agrees = match text(profile, "type") {
+        "Unconfined" => annotation == "unconfined",
+        "RuntimeDefault" => matches!(annotation, "docker/default" | "runtime/default"),
+        "Localhost" => annotation.strip_prefix("localhost/") == Some(text(profile, "localhostProfile")),
+        _ => true,
+    };
+    if !agrees {
+        faults.forbidden(&format_args!("{path}.securityContext.seccompProfile"), "must match the seccomp annotation");
     }
 }
 

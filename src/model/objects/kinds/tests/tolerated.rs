@@ -72,3 +72,32 @@ fn projected_trust_bundle_may_name_a_signer_with_a_long_path() {
         assert_eq!(errors.iter().all(|error| !error.contains("signerName")), is_accepted, "{errors:?}");
     }
 }
+
+#[test]
+fn fields_that_contradict_each_other_get_a_warning() {
+    const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    let service = |ty: &str, ranges: &str| json!({"metadata": {"annotations": {RANGES: ranges}}, "spec": {"type": ty}});
+    let pod = |annotation: &str| {
+        json!({
+            "metadata": {"annotations": {"seccomp.security.alpha.kubernetes.io/pod": annotation}},
+            "spec": {"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}},
+        })
+    };
+    let quota = |scopes: [&str; 2]| {
+        let terms = scopes.map(|scope| json!({"scopeName": scope, "operator": "Exists"}));
+        json!({"spec": {"scopeSelector": {"matchExpressions": terms}}})
+    };
+    for (name, patch, words, is_warned) in [
+        ("Service", service("LoadBalancer", "192.0.2.0/24, 198.51.100.0/24"), RANGES, false),
+        ("Service", service("LoadBalancer", "192.0.2.1"), "valid CIDR", true),
+        ("Service", service("NodePort", "192.0.2.0/24"), "may only be used", true),
+        ("Pod", pod("docker/default"), "seccomp annotation", false),
+        ("Pod", pod("unconfined"), "seccomp annotation", true),
+        ("ResourceQuota", quota(["NotBestEffort", "NotTerminating"]), "spec.scopeSelector", false),
+        ("ResourceQuota", quota(["Terminating", "NotTerminating"]), "spec.scopeSelector", true),
+    ] {
+        let findings = validation::check_create(of(name), &created(name, patch));
+        assert!(findings.errors.is_empty(), "{name}: {findings:?}");
+        assert_eq!(findings.warnings.iter().any(|warning| warning.contains(words)), is_warned, "{name}: {findings:?}");
+    }
+}

@@ -27,12 +27,31 @@ pub(crate) fn service(faults: &mut Faults, old: Option<&Value>, new: &Value) {
     if !mode.is_null() && !hints.is_null() && mode != hints {
         faults.invalid("metadata.annotations", mode, "topology-mode must match topology-aware-hints");
     }
+    source_ranges_annotation(faults, new);
     let balancer = &new["status"]["loadBalancer"];
     let is_written = old.is_some_and(|old| old["status"]["loadBalancer"] != *balancer);
     if is_written && spec["type"] != "LoadBalancer" && !is_empty(&balancer["ingress"]) {
         faults.forbidden("status.loadBalancer.ingress", "may only be used when `spec.type` is 'LoadBalancer'");
     }
     load_balancer(faults, new);
+}
+
+/// Checks the annotation that stands in for an absent `loadBalancerSourceRanges`.
+fn source_ranges_annotation(faults: &mut Faults, service: &Value) {
+    const KEY: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    let Some(ranges) = service["metadata"]["annotations"][KEY].as_str() else { return };
+    if !is_empty(&service["spec"]["loadBalancerSourceRanges"]) {
+        return;
+    }
+    let path = format!("metadata.annotations[{KEY}]");
+    if service["spec"]["type"] != "LoadBalancer" {
+        faults.forbidden(&path, "may only be used when `type` is 'LoadBalancer'");
+    }
+    if !ranges.trim().is_empty() {
+        for range in ranges.split(',') {
+            faults.cidr(&path, &Value::from(range.trim()));
+        }
+    }
 }
 
 /// Checks the status of a Service or an Ingress.
