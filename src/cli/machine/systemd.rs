@@ -93,6 +93,13 @@ mod tests {
     }
 
     #[test]
+    fn master_has_minutes_to_write_a_lost_database_at_a_stop() {
+        let unit = include_str!("../../../config/barque-master.service");
+        let seconds = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).expect("a stop timeout");
+        assert!(seconds.parse::<u64>().unwrap() >= 300, "{seconds}");
+    }
+
+    #[test]
     fn unit_states_are_parsed() {
         let running =
             UnitState::parse("MainPID=7\nNRestarts=2\nLoadState=loaded\nActiveState=active\nUnitFileState=enabled\n");
