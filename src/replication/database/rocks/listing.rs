@@ -1,8 +1,8 @@
 //! The numbered files in RocksDB's folder.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::ErrorKind;
+use std::fs::{self, DirEntry};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::error::Error;
@@ -22,11 +22,19 @@ pub fn name(number: u64, ending: &str) -> String {
 /// The files with this ending; none if the folder is missing.
 ///
 /// # Errors
-/// [`Error::Disk`].
+/// [`Error::Damaged`] if the disk cannot return the folder or the length of a file; [`Error::Disk`].
 pub fn list(database: &Path, ending: &str) -> Result<Lengths, Error> {
-    let failed = |error| Error::from_io(database, "reading the directory", &error);
+    read_lengths(database, ending, fs::read_dir(database))
+}
+
+fn read_lengths(
+    database: &Path,
+    ending: &str,
+    entries: io::Result<impl Iterator<Item = io::Result<DirEntry>>>,
+) -> Result<Lengths, Error> {
+    let failed = |error| Error::from_read(database, &error);
     let mut lengths = Lengths::new();
-    let entries = match fs::read_dir(database) {
+    let entries = match entries {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(lengths),
         entries => entries.map_err(failed)?,
     };
@@ -41,4 +49,23 @@ pub fn list(database: &Path, ending: &str) -> Result<Lengths, Error> {
         }
     }
     Ok(lengths)
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::errno::Errno;
+
+    use super::*;
+
+    #[test]
+    fn bad_sector_in_the_directory_counts_as_damage_and_other_errors_do_not() {
+        for (errno, is_damage) in [(Errno::EIO, true), (Errno::EACCES, false)] {
+            let at_opening = Err(io::Error::from(errno));
+            let at_an_entry = Ok(std::iter::once(Err(io::Error::from(errno))));
+            for entries in [at_opening, at_an_entry] {
+                let error = read_lengths(Path::new("db"), WAL, entries).unwrap_err();
+                assert_eq!(error.damage().is_some(), is_damage, "{error}");
+            }
+        }
+    }
 }
