@@ -123,7 +123,12 @@ pub fn newest<'a>(
     at: Option<Timestamp>,
 ) -> Result<(&'a Record, &'a Backup), Error> {
     let found = records.iter().filter_map(|record| Some((record, record.backup_at(at)?)));
-    found.max_by_key(|(_, backup)| backup.time).ok_or_else(|| {
+    let now = base::clock::now();
+    // A deleted claim gets no further backup, so one from a clock that was ahead would hide those of its successors.
+    let is_misdated = |record: &Record, backup: &Backup| {
+        at.is_none() && record.deleted.is_some() && objects::time::is_ahead(backup.time, now)
+    };
+    found.max_by_key(|(record, backup)| (!is_misdated(record, backup), backup.time)).ok_or_else(|| {
         let ClaimName { namespace, name } = claim;
         refused(match records.iter().flat_map(|record| &record.backups).map(|backup| backup.time).min() {
             Some(oldest) => {
@@ -132,4 +137,31 @@ pub fn newest<'a>(
             None => format!("claim {namespace}/{name} has no backup: check its name and -n with `barque backup list`"),
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::SignedDuration;
+
+    use super::*;
+
+    #[test]
+    fn future_backup_of_a_deleted_claim_does_not_hide_that_of_the_live_claim() {
+        let now = base::clock::now();
+        let hour = |hours| now + SignedDuration::from_hours(hours);
+        let record = |hours, deleted| Record {
+            backups: vec![Backup { time: hour(hours), ..Backup::default() }],
+            deleted,
+            ..Record::default()
+        };
+        let claim = ClaimName { namespace: "default".into(), name: "data".into() };
+        for (of_deleted, of_live, at, expected) in
+            [(100, -1, None, -1), (100, -1, Some(100), 100), (-2, 100, None, 100), (-1, -2, None, -1)]
+        {
+            let records = [record(of_deleted, Some(now)), record(of_live, None)];
+            let (_, backup) = newest(&records, &claim, at.map(hour)).unwrap();
+            assert_eq!(backup.time, hour(expected), "{of_deleted} {of_live} {at:?}");
+        }
+        assert!(newest(&[record(100, Some(now))], &claim, None).is_ok());
+    }
 }
