@@ -14,6 +14,7 @@ const REPLICA_FAILURE: &str = "ReplicaFailure";
 /// Reason of a complete rollout.
 const DONE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
+const RESUMED: &str = "DeploymentResumed";
 /// Reason of the condition and of the event when the new set is rejected.
 pub(super) const CREATE_ERROR: &str = "ReplicaSetCreateError";
 
@@ -86,7 +87,7 @@ pub(super) fn report_pause(wanted: &Deployment, status: &mut Value, now: Timesta
     if wanted.paused && !paused {
         set(status, PROGRESSING, "Unknown", "DeploymentPaused", "Deployment is paused", now);
     } else if !wanted.paused && paused {
-        set(status, PROGRESSING, "Unknown", "DeploymentResumed", "Deployment is resumed", now);
+        set(status, PROGRESSING, "Unknown", RESUMED, "Deployment is resumed", now);
     }
 }
 
@@ -134,13 +135,15 @@ pub(super) fn report_progress(
 /// Restarts the progress deadline of a rollout if the clock has jumped since its last step.
 pub(super) fn restart_after_jump(status: &mut Value, now: Timestamp, corrected: impl Fn(Timestamp) -> Timestamp) {
     let field = |name| conditions::field(status, PROGRESSING, name);
-    if field("status") != "True" || field("reason") == DONE {
+    let is_progressing = field("status") == "True" && field("reason") != DONE;
+    if !is_progressing && field("reason") != RESUMED {
         return;
     }
     if time::parse(field("lastUpdateTime")).is_ok_and(|since| corrected(since) != since) {
+        let value = field("status").to_owned();
         let reason = field("reason").to_owned();
         let message = field("message").to_owned();
-        force(status, PROGRESSING, "True", &reason, &message, now);
+        force(status, PROGRESSING, &value, &reason, &message, now);
     }
 }
 
@@ -217,6 +220,21 @@ mod tests {
             force(&mut status, PROGRESSING, "True", reason, "message", began);
             restart_after_jump(&mut status, now, |_| corrected);
             assert_eq!(conditions::field(&status, PROGRESSING, "lastUpdateTime"), time::format(expected), "{reason}");
+        }
+    }
+
+    #[test]
+    fn jump_restarts_the_deadline_of_a_resumed_deployment() {
+        let began = Timestamp::from_second(1_800_000_000).unwrap();
+        let now = Timestamp::from_second(1_900_000_000).unwrap();
+        for (value, reason, expected) in
+            [("Unknown", RESUMED, now), ("Unknown", "DeploymentPaused", began), ("False", TIMED_OUT, began)]
+        {
+            let mut status = json!({});
+            force(&mut status, PROGRESSING, value, reason, "message", began);
+            restart_after_jump(&mut status, now, |_| now);
+            assert_eq!(conditions::field(&status, PROGRESSING, "lastUpdateTime"), time::format(expected), "{reason}");
+            assert_eq!(conditions::field(&status, PROGRESSING, "status"), value);
         }
     }
 }
