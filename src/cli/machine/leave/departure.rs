@@ -10,7 +10,7 @@ use http::Method;
 use identity::{ReloadableCert, names, tls};
 use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::access::revoke;
 use crate::admin::drain::{self, Workloads};
@@ -28,7 +28,7 @@ pub enum Obstacle {
     LastMaster,
     /// The other masters would have no quorum; with the leader's reason.
     NeededForQuorum(String),
-    /// This master answers at that address although the machine's service is stopped: the machine is probably a clone.
+    /// This master answers at that address although the machine's service is stopped or cut off: the machine is probably a clone.
     RunsElsewhere(String),
     /// The machine at this address can still take the node back: this one is a clone, or has its disk.
     NodeClaimed(IpAddr),
@@ -80,13 +80,14 @@ impl Departure {
         };
         client.endpoints().replace(views.iter().map(|(_, address, _)| address.clone()))?;
         let mut master = None;
-        if let Some(id) = member.master.as_ref().and_then(|own| own.id) {
+        if let Some(member::Master { id: Some(id), api, .. }) = &member.master {
+            let id = *id;
             let Seats(seats) = decode(view["members"].clone(), "the list of masters")?;
             // By id: a replacement of this master has its name.
             master = seats.iter().find(|seat| seat.id == id).cloned();
             let running = views.iter().find(|(.., view)| view.as_ref().is_ok_and(|view| view["id"] == id));
             if let Some((_, address, _)) = running.filter(|_| master.is_some())
-                && systemd::state(systemd::MASTER).await?.main_pid.is_none()
+                && Box::pin(runs_elsewhere(&client, id, api, address)).await?
             {
                 return Err(Obstacle::RunsElsewhere(address.authority()));
             }
@@ -245,6 +246,35 @@ fn connect(member: &Member, seen: &[String]) -> Result<Client, Error> {
     Ok(Client::new(Endpoints::in_order(addresses)?, tls))
 }
 
+/// Whether master `id`, which the cluster knows at `address`, is not the process that this machine reaches at `own_api`.
+async fn runs_elsewhere(client: &Client, id: u64, own_api: &str, address: &Address) -> Result<bool, Error> {
+    if systemd::state(systemd::MASTER).await?.main_pid.is_none() {
+        return Ok(true);
+    }
+    let Ok(own) = own_api.parse::<Address>() else { return Ok(false) };
+    if address.host().parse::<IpAddr>().is_ok_and(|ip| UdpSocket::bind((ip, 0)).is_ok()) {
+        return Ok(false);
+    }
+    // The address may still lead here, by a name or through NAT.
+    let before = view_at(client, &own).await;
+    let at_address = view_at(client, address).await;
+    let after = view_at(client, &own).await;
+    Ok(is_cut_off_clone(id, [&before, &after], &at_address))
+}
+
+/// The status of the master at an address; null if it does not answer.
+async fn view_at(client: &Client, address: &Address) -> Value {
+    let call = Call::get("/barque/v1/status").deadline(quorum::DEADLINE);
+    client.request_to(address, call).await.and_then(|answer| answer.json("the status")).unwrap_or_default()
+}
+
+/// Whether master `id` has a leader at its address, but none on this machine: the other masters do not talk to a clone.
+/// The `own` views are from before and after the other one, because a single process may find or lose its leader meanwhile.
+fn is_cut_off_clone(id: u64, own: [&Value; 2], at_address: &Value) -> bool {
+    let has_leader = |view: &Value| view["id"] == id && view["quorum"] == true;
+    has_leader(at_address) && !own.into_iter().any(has_leader)
+}
+
 /// The Node of this name, unless it is gone or another machine has taken it over; and the name, unless the latter.
 async fn own_node(client: &Client, name: &str, dir: &Path) -> Result<(Option<OwnNode>, Option<String>), Error> {
     let object = match client.json(Call::get(format!("/api/v1/nodes/{name}")).deadline(quorum::DEADLINE)).await {
@@ -298,7 +328,7 @@ struct Seats(Vec<Seat>);
 
 impl views::View for Seats {}
 
-fn decode<T: views::View>(value: serde_json::Value, what: &str) -> Result<T, client::Error> {
+fn decode<T: views::View>(value: Value, what: &str) -> Result<T, client::Error> {
     views::from_value(value).map_err(|error| client::Error::Answer { what: what.into(), reason: error.to_string() })
 }
 
@@ -312,6 +342,26 @@ mod tests {
             |voters: [bool; 2]| [1, 2].map(|id| Seat { id, name: String::new(), voter: voters[usize::from(id == 2)] });
         assert!(is_last_voter(&seats([true, false]), 1));
         assert!(!is_last_voter(&seats([true, false]), 2) && !is_last_voter(&seats([true, true]), 1));
+    }
+
+    #[test]
+    fn running_master_is_a_clone_if_only_the_one_at_its_address_has_a_leader() {
+        let connected = json!({"id": 1, "quorum": true});
+        let cut_off = json!({"id": 1, "quorum": false});
+        let other = json!({"id": 2, "quorum": true});
+        let silent = Value::Null;
+        for (own, at_address, expected) in [
+            ([&cut_off, &cut_off], &connected, true),
+            ([&silent, &silent], &connected, true),
+            ([&connected, &connected], &connected, false),
+            ([&cut_off, &connected], &connected, false),
+            ([&connected, &cut_off], &connected, false),
+            ([&cut_off, &cut_off], &cut_off, false),
+            ([&cut_off, &cut_off], &silent, false),
+            ([&cut_off, &cut_off], &other, false),
+        ] {
+            assert_eq!(is_cut_off_clone(1, own, at_address), expected, "{own:?} {at_address}");
+        }
     }
 
     #[test]

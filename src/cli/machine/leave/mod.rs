@@ -167,8 +167,8 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
             Ok(format!("The cluster was not changed: the master at {address} is still a member."))
         }
         Obstacle::RunsElsewhere(address) => Err(refusal(&format!(
-            "barque-master is stopped here, but this master answers at {address}. If this machine is a clone, add --force \
-             to clean it without changing the cluster; if the master was started by hand, stop it first"
+            "barque-master is stopped or cut off here, but this master answers at {address}. If this machine is a clone, \
+             add --force to clean it without changing the cluster; if the master was started by hand, stop it first"
         ))),
         Obstacle::NodeClaimed(address) if force => {
             Ok(format!("The cluster was not changed: start the machine at {address}, which is still a member."))
