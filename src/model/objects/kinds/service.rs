@@ -135,8 +135,12 @@ pub(crate) fn has_health_port(spec: &Value) -> bool {
 }
 
 /// Keeps the allocated addresses and ports that the Service still needs, whether the client repeats them or not, and
-/// removes those that its new type does not have, unless the client has changed them.
+/// removes those that its new type does not have, unless the client has changed them. Only a LoadBalancer keeps its
+/// `status.loadBalancer`.
 fn prepare_update(old: &Value, new: &mut Value) {
+    if new["spec"]["type"] != "LoadBalancer" && !is_empty(&new["status"]["loadBalancer"]) {
+        ensure_map(new, "status").insert("loadBalancer".into(), json!({}));
+    }
     let (before, after) = (&old["spec"], new["spec"].clone());
     let spec = ensure_map(new, "spec");
     if has_address(before) && has_address(&after) {

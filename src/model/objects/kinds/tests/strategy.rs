@@ -31,6 +31,20 @@ fn service_update_keeps_allocated_ips_and_ports() {
 }
 
 #[test]
+fn service_that_stops_being_a_load_balancer_loses_its_addresses_in_the_same_write() {
+    let mut old = created("Service", json!({"spec": {"type": "LoadBalancer"}}));
+    let conditions = json!([{"type": "Ready", "status": "True"}]);
+    let balancer = json!({"ingress": [{"ip": "192.0.2.1", "ipMode": "VIP"}]});
+    old["status"] = json!({"conditions": conditions, "loadBalancer": balancer});
+    let labeled = updated("Service", &old, json!({"metadata": {"labels": {"a": "b"}}}), None);
+    assert_eq!(labeled["status"], old["status"]);
+    for ty in ["ClusterIP", "NodePort", "ExternalName"] {
+        let changed = updated("Service", &old, json!({"spec": {"type": ty}}), None);
+        assert_eq!(changed["status"], json!({"conditions": conditions, "loadBalancer": {}}), "{ty}");
+    }
+}
+
+#[test]
 fn status_write_cannot_approve_a_csr() {
     let old = created("CertificateSigningRequest", json!({"spec": {"username": "somebody else"}}));
     assert_eq!((old["spec"].get("username"), old["spec"].get("extra")), (None, None));
