@@ -101,3 +101,27 @@ fn fields_that_contradict_each_other_get_a_warning() {
         assert_eq!(findings.warnings.iter().any(|warning| warning.contains(words)), is_warned, "{name}: {findings:?}");
     }
 }
+
+#[test]
+fn decreasing_a_counter_of_a_job_gets_a_warning() {
+    for (mode, parallelism, counter, count, is_warned) in [
+        ("NonIndexed", 3, "failed", 3, false),
+        ("NonIndexed", 3, "failed", 1, true),
+        ("NonIndexed", 3, "succeeded", 0, true),
+        ("Indexed", 2, "succeeded", 1, true),
+        ("Indexed", 3, "succeeded", 1, false),
+        ("Indexed", 3, "failed", 1, true),
+    ] {
+        let mut old = created("Job", json!({}));
+        old["spec"]["completionMode"] = json!(mode);
+        old["spec"]["completions"] = json!(3);
+        old["spec"]["parallelism"] = json!(parallelism);
+        old["status"] = json!({"failed": 2, "succeeded": 2});
+        let new = updated("Job", &old, json!({"status": {counter: count}}), Some("status"));
+        let findings = validation::check_update(of("Job"), &old, &new);
+        assert!(findings.errors.is_empty(), "{findings:?}");
+        let words = format!("cannot decrease the {counter} counter (Kubernetes would refuse this)");
+        let has_warning = findings.warnings.iter().any(|warning| warning.ends_with(&words));
+        assert_eq!(has_warning, is_warned, "{mode} {parallelism} {counter} {count}: {findings:?}");
+    }
+}

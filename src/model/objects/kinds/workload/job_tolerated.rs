@@ -98,6 +98,11 @@ pub(super) fn validate_status(faults: &mut Faults, old: &Value, new: &Value) {
     forbid("ready", number(&status["ready"]) > number(&status["active"]), "cannot set more ready pods than active");
     let is_indexed = spec["completionMode"] == "Indexed";
     forbid("completedIndexes", is_set("completedIndexes") && !is_indexed, "requires indexed completion mode");
+    let decreases = |key: &str| number(&status[key]) < number(&old["status"][key]);
+    // Scaling an indexed job down drops the indexes beyond its new size.
+    let is_elastic = is_indexed && spec["completions"] == spec["parallelism"];
+    forbid("failed", decreases("failed"), "cannot decrease the failed counter");
+    forbid("succeeded", decreases("succeeded") && !is_elastic, "cannot decrease the succeeded counter");
     let has_limit = !spec["backoffLimitPerIndex"].is_null();
     forbid("failedIndexes", is_set("failedIndexes") && !has_limit, "requires backoffLimitPerIndex");
 
