@@ -20,6 +20,9 @@ use crate::machine::systemd;
 use crate::progress::Progress;
 use crate::{Error, kubeconfig, machine};
 
+/// How long one master may take to send its status.
+const STATUS_DEADLINE: Duration = Duration::from_secs(5);
+
 /// Why the machine cannot leave in an orderly way.
 #[derive(Debug)]
 pub enum Obstacle {
@@ -264,7 +267,7 @@ async fn runs_elsewhere(client: &Client, id: u64, own_api: &str, address: &Addre
 
 /// The status of the master at an address; null if it does not answer.
 async fn view_at(client: &Client, address: &Address) -> Value {
-    let call = Call::get("/barque/v1/status").deadline(quorum::DEADLINE);
+    let call = Call::get("/barque/v1/status").deadline(STATUS_DEADLINE);
     client.request_to(address, call).await.and_then(|answer| answer.json("the status")).unwrap_or_default()
 }
 
