@@ -1,7 +1,8 @@
 //! A workload with far more pods than fit, beside one whose pod is replaced.
 
+use objects::Key;
 use serde_json::{Value, json};
-use state::Term;
+use state::{Change, Term};
 use tokio::time::Instant;
 
 use super::backlogs::{BACKLOG_MIN, VACANCY_WAIT};
@@ -15,10 +16,16 @@ fn pod_of(owner: &str, number: usize) -> Value {
     pod
 }
 
+fn shop(replicas: usize) -> Value {
+    json!({"apiVersion": "apps/v1", "kind": "ReplicaSet",
+        "metadata": {"name": "shop", "namespace": "d", "uid": "shop"}, "spec": {"replicas": replicas}})
+}
+
 /// A node with room for two pods, of which `shop-0` and the runaway have one each.
 async fn filled(runaway_priority: i32, now: Instant) -> Stepper {
     let mut stepper = Stepper::new();
     put(&stepper.store, node("n", "2")).await;
+    put(&stepper.store, shop(1)).await;
     put(&stepper.store, on("n", pod_of("shop", 0))).await;
     for number in 0..2 * BACKLOG_MIN {
         let mut pod = pod_of("runaway", number);
@@ -91,6 +98,41 @@ async fn backlog_gets_the_room_of_a_completed_pod_at_once() {
     put(&stepper.store, completed).await;
     stepper.settle().await;
     assert_eq!(stepper.node_of("runaway-1"), "n");
+}
+
+#[tokio::test]
+async fn backlog_gets_the_room_of_a_scaled_down_replica_set_at_once() {
+    let mut stepper = filled(0, Instant::now()).await;
+    let mut staying = on("n", pod_of("shop", 1));
+    staying["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("0");
+    put(&stepper.store, shop(2)).await;
+    put(&stepper.store, staying).await;
+    stepper.settle().await;
+    put(&stepper.store, shop(1)).await;
+    stepper.delete("shop-0");
+    stepper.settle().await;
+    assert_eq!(stepper.node_of("runaway-1"), "n");
+}
+
+#[tokio::test]
+async fn backlog_gets_the_room_of_a_deleted_replica_set_at_once() {
+    let mut stepper = filled(0, Instant::now()).await;
+    stepper.direct.write(vec![Change::Delete { key: Key::new("replicasets.apps", "d", "shop") }]);
+    stepper.delete("shop-0");
+    stepper.settle().await;
+    assert_eq!(stepper.node_of("runaway-1"), "n");
+}
+
+#[tokio::test]
+async fn room_is_kept_for_the_replacement_of_a_pod_that_terminated_gracefully() {
+    let mut stepper = filled(0, Instant::now()).await;
+    let mut terminating = on("n", pod_of("shop", 0));
+    terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    put(&stepper.store, terminating).await;
+    stepper.settle().await;
+    stepper.delete("shop-0");
+    stepper.settle().await;
+    assert_eq!(bound(&stepper), ["runaway-0"]);
 }
 
 #[tokio::test]

@@ -69,10 +69,15 @@ impl Backlogs {
         }
     }
 
-    /// Records that a pod has left its node.
+    /// Whether a backlog of another workload would take the room of a pod.
+    pub fn competes_with(&self, pod: &Template) -> bool {
+        !self.without_room.is_empty() && !self.contains(pod)
+    }
+
+    /// Records that a pod has left its node, and that a replacement is expected.
     pub fn left_node(&mut self, pod: &Template) {
         let (Some(now), Some(owner)) = (self.now, &pod.owner) else { return };
-        if self.without_room.is_empty() || self.contains(pod) {
+        if !self.competes_with(pod) {
             return;
         }
         let deadline = *self.deadline.get_or_insert(now + WAIT_MAX);

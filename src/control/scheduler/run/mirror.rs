@@ -15,6 +15,7 @@ use super::pod_reader::{PodReader, ReadPod};
 use super::queue::{Changes, Queue, Waiting};
 use super::storage::{self, decode};
 use crate::default_spread::{self, REPLICA_SETS, REPLICATION_CONTROLLERS, SERVICES, STATEFUL_SETS};
+use crate::pod::Template;
 use crate::{NAME, NodeInfo, PodInfo, Snapshot, preemption};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
@@ -57,6 +58,8 @@ pub(super) struct Mirror {
     resources: Vec<Resource>,
     reader: PodReader,
     assigned: HashMap<Key, Assigned>,
+    /// The number of assigned pods that are not being deleted, by the uid of their controller.
+    live_counts: HashMap<String, usize>,
     /// The pending pods that have a nominated node in the state.
     nominees: HashMap<Key, Arc<PodInfo>>,
 }
@@ -118,7 +121,22 @@ impl Mirror {
     pub fn assume(&mut self, key: &Key, node: &str, info: &Arc<PodInfo>) {
         self.queue.backlogs.got_node(&info.template);
         self.changes.added.insert(Arc::clone(&info.template.id), Arc::clone(&info.template));
-        self.assigned.insert(key.clone(), Assigned { node: node.to_owned(), info: Arc::clone(info) });
+        if let Some(owner) = live_owner(info) {
+            *self.live_counts.entry(owner.to_owned()).or_default() += 1;
+        }
+        let assigned = Assigned { node: node.to_owned(), info: Arc::clone(info) };
+        if let Some(replaced) = self.assigned.insert(key.clone(), assigned) {
+            self.uncount(&replaced.info);
+        }
+    }
+
+    fn uncount(&mut self, pod: &PodInfo) {
+        let Some(owner) = live_owner(pod) else { return };
+        let Some(count) = self.live_counts.get_mut(owner) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.live_counts.remove(owner);
+        }
     }
 
     /// Takes a pod off its node in the snapshot.
@@ -128,10 +146,30 @@ impl Mirror {
         }
     }
 
+    /// As [`Mirror::unassign`], but keeps the room only if `state` shows that a replacement is needed.
+    fn vacate(&mut self, key: &Key, state: &State) {
+        let Some(info) = self.free_room(key) else { return };
+        if self.queue.backlogs.competes_with(&info.template) && self.expects_replacement(&info.template, state) {
+            self.queue.backlogs.left_node(&info.template);
+        }
+    }
+
+    /// Whether the controller of a pod wants more pods than it has on nodes. That is assumed of kinds without replicas.
+    fn expects_replacement(&self, pod: &Template, state: &State) -> bool {
+        let (Some(key), Some(uid)) = (&pod.controller, pod.owner.as_deref()) else { return true };
+        let Some(controller) = state.get(key) else { return false };
+        if *controller.meta().uid != *uid || controller.meta().deleting {
+            return false;
+        }
+        let wanted = decode::<ReplicasView>(controller).and_then(|view| view.spec.replicas).unwrap_or(1);
+        self.live_counts.get(uid).copied().unwrap_or(0) < wanted
+    }
+
     /// Takes a pod off its node without keeping the room for a replacement, and returns it.
     fn free_room(&mut self, key: &Key) -> Option<Arc<PodInfo>> {
         let Assigned { node, info } = self.assigned.remove(key)?;
         self.snapshot.remove_pod(&node, &info);
+        self.uncount(&info);
         self.changes.freed = true;
         Some(info)
     }
@@ -175,7 +213,7 @@ impl Mirror {
 
     fn sync(&mut self, key: &Key, stored: Option<&Arc<Stored>>, state: &State) {
         match key.resource.as_str() {
-            "pods" => self.sync_pod(key, stored),
+            "pods" => self.sync_pod(key, stored, state),
             "nodes" => {
                 let node = stored.filter(|node| !node.meta().deleting).and_then(|node| decode::<Node>(node));
                 self.changes.cluster |= match node {
@@ -198,7 +236,7 @@ impl Mirror {
         }
     }
 
-    fn sync_pod(&mut self, key: &Key, stored: Option<&Arc<Stored>>) {
+    fn sync_pod(&mut self, key: &Key, stored: Option<&Arc<Stored>>, state: &State) {
         if stored.is_some_and(|stored| has_completed(stored)) {
             self.free_room(key);
         }
@@ -212,7 +250,7 @@ impl Mirror {
         let read = stored.and_then(|stored| self.reader.read(stored));
         let (Some(stored), Some(ReadPod { info, is_gated, shown })) = (stored, read) else {
             self.sync_nominee(key, None);
-            self.unassign(key);
+            self.vacate(key, state);
             return self.queue.remove(key);
         };
         let info = Arc::new(PodInfo { is_pinned: self.is_pinned(key, &info), ..info });
@@ -220,7 +258,7 @@ impl Mirror {
         self.sync_nominee(key, is_nominee.then_some(&info));
         let is_known = |known: &Assigned| known.node == info.node_name && known.info.is_equivalent(&info);
         if !self.assigned.get(key).is_some_and(is_known) {
-            self.unassign(key);
+            self.vacate(key, state);
             if !info.node_name.is_empty() {
                 self.snapshot.add_pod(&info.node_name, Arc::clone(&info));
                 self.assume(key, &info.node_name, &info);
@@ -249,6 +287,25 @@ fn is_relevant(stored: &Stored) -> bool {
 /// Whether a pod has done its work, so that nothing replaces it. A pod that is being deleted may succeed too.
 fn has_completed(stored: &Stored) -> bool {
     !stored.meta().deleting && stored.meta().field("status.phase") == "Succeeded"
+}
+
+/// The uid of a pod's controller; `None` also for a pod that is being deleted.
+fn live_owner(pod: &PodInfo) -> Option<&str> {
+    if pod.deleting { None } else { pod.template.owner.as_deref() }
+}
+
+/// Only the number of pods that a controller wants.
+#[derive(Deserialize)]
+struct ReplicasView {
+    #[serde(default)]
+    spec: ReplicasSpec,
+}
+
+impl views::View for ReplicasView {}
+
+#[derive(Default, Deserialize)]
+struct ReplicasSpec {
+    replicas: Option<usize>,
 }
 
 /// Only the selector of a Service or a controller.
