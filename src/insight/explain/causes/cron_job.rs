@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use state::{Stored, Term};
 
+use super::diagnosis::PATIENCE_SECONDS;
 use super::schedule::{depends_on_zone, misreading};
 use crate::finding::{Cause, Finding, ObjectRef};
 use crate::inspector::{Inspector, Purpose};
@@ -91,6 +92,22 @@ pub(super) fn telling<'a>(jobs: &[&'a Stored], purpose: Purpose) -> Vec<&'a Stor
 
 fn is_running(job: &Stored) -> bool {
     summaries::of::<Workload>(job).ending().is_none()
+}
+
+/// Whether a run should have started by now, and no running Job forbids it.
+pub(super) fn is_overdue(view: &Inspector<'_>, stored: &Stored, jobs: &[&Stored]) -> bool {
+    let cron = summaries::of::<CronJob>(stored);
+    if cron.spec.concurrency_policy == "Forbid" && jobs.iter().any(|job| is_running(job)) {
+        return false;
+    }
+    view.seconds_since(next_run(&cron)) > PATIENCE_SECONDS
+}
+
+/// When the first run after the last one is due.
+fn next_run(cron: &CronJob) -> Option<Timestamp> {
+    let times = Schedule::parse(&cron.spec.schedule).ok()?;
+    let zone = schedule::zone(cron.spec.time_zone.as_deref().unwrap_or("")).ok()?;
+    times.next(cron.status.last_schedule_time.or(cron.metadata.creation_timestamp)?, &zone)
 }
 
 fn overlap(view: &Inspector<'_>, name: &ObjectRef, jobs: &[&Stored]) -> Option<Finding> {

@@ -29,6 +29,7 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored, purpose: Pu
         "deployments.apps" => deployment(view, &workload, &name),
         "cronjobs.batch" => {
             let finding = workload.spec.suspend.then(|| suspended(&name)).or_else(|| refused_job(view, stored, &name));
+            let finding = finding.or_else(|| overdue_without_room(view, stored, &dependents));
             let finding = finding.or_else(|| cron_job::diagnose(view, stored, &dependents, purpose));
             dependents = cron_job::telling(&dependents, purpose);
             finding.into()
@@ -51,7 +52,8 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored, purpose: Pu
                 .repair(name.patch(&json!({"spec": {"parallelism": 1}})))
                 .into(),
             None if workload.spec.suspend => suspended(&name).into(),
-            None => missing_pods(view, stored, &workload, &dependents),
+            None => missing_pods(view, stored, &workload, &dependents)
+                .or(|| job_without_room(view, stored, &workload, &dependents)),
         },
         "statefulsets.apps" => Diagnosis::from(lower_ordinal(&workload, &name, &dependents))
             .or(|| name_taken(view, stored, &workload, dependents.len()).unwrap_or_default())
@@ -92,6 +94,38 @@ fn refused_job(view: &Inspector<'_>, stored: &Stored, name: &ObjectRef) -> Optio
     let finding = Cause::PodRefused.problem(format!("The Jobs of {name} are refused: {reason}"));
     let finding = finding.because_of(quota::counted_in(view, &name.namespace, reason));
     Some(finding.fix("Correct the Job template, or the quota or policy that refuses it.").run(name.kubectl("edit")))
+}
+
+/// A CronJob that has missed a run in a full cluster. The store has the same reserve for its Job as for a pod.
+fn overdue_without_room(view: &Inspector<'_>, stored: &Stored, jobs: &[&Stored]) -> Option<Finding> {
+    if !cron_job::is_overdue(view, stored, jobs) {
+        return None;
+    }
+    full_state::refusal(view, &view.name(&stored.key), &tried_refusal(view, stored)?)
+}
+
+/// A Job that has some pods, and gets no more because the cluster is full.
+fn job_without_room(view: &Inspector<'_>, stored: &Stored, job: &Workload, pods: &[&Stored]) -> Option<Finding> {
+    let remaining = match job.spec.completions {
+        Some(completions) => completions.saturating_sub(job.status.succeeded),
+        // Without completions, no pod is started after the first success.
+        None if job.status.succeeded > 0 => 0,
+        None => usize::MAX,
+    };
+    let wanted = job.spec.parallelism.unwrap_or(1).min(remaining);
+    if count_active(pods) >= wanted || !view.may_list("pods", &stored.key.namespace) {
+        return None;
+    }
+    let owner = view.name(&view.top_owner(stored).key);
+    let message = match view.event(&stored.key, &CREATIONS) {
+        Some(event) if event.reason == "FailedCreate" => event.message,
+        _ => tried_refusal(view, stored)?,
+    };
+    full_state::refusal(view, &owner, &message)
+}
+
+fn count_active(pods: &[&Stored]) -> usize {
+    pods.iter().filter(|pod| !pod_phase::is_terminal(pod.meta().field("status.phase"))).count()
 }
 
 fn deployment<'a>(view: &Inspector<'a>, workload: &Workload, name: &ObjectRef) -> Diagnosis<'a> {
@@ -167,8 +201,7 @@ fn name_taken<'a>(view: &Inspector<'a>, stored: &Stored, workload: &Workload, po
 
 /// Why a controller has fewer pods than it wants: by a dry run, else by its condition or event.
 fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workload, pods: &[&Stored]) -> Diagnosis<'a> {
-    let is_active = |pod: &&&Stored| !pod_phase::is_terminal(pod.meta().field("status.phase"));
-    let active = pods.iter().filter(is_active).count();
+    let active = count_active(pods);
     let is_job = stored.key.resource.as_str() == "jobs.batch";
     // A Job has fewer pods near its end.
     let wanted = if is_job { 1 } else { workload.readiness().map_or(0, |(_, wanted)| wanted) };
@@ -181,11 +214,7 @@ fn missing_pods<'a>(view: &Inspector<'a>, stored: &'a Stored, workload: &Workloa
         Some(event) if event.reason == "FailedCreate" => Some(event.message),
         _ => condition,
     };
-    let tried = || match view.check("whether a pod would be admitted", trial(stored)?)? {
-        Outcome::Refusal(refusal) => refusal,
-        _ => None,
-    };
-    if let Some(message) = recorded.or_else(tried) {
+    if let Some(message) = recorded.or_else(|| tried_refusal(view, stored)) {
         return admission::refusal(view, &owner, message.trim_start_matches("Error creating: "));
     }
     if is_job && pods.is_empty() && may_back_off(view, stored, workload) {
@@ -219,8 +248,17 @@ fn last_status_change(stored: &Stored) -> Option<Timestamp> {
     of_status.filter_map(|entry| entry["time"].as_str()?.parse::<Timestamp>().ok()).max()
 }
 
-/// A dry run of a pod from the workload's template.
-fn trial(stored: &Stored) -> Option<Check> {
+/// The message with which a dry run of the workload's pod is refused. It needs no Event, which a full cluster may drop.
+fn tried_refusal(view: &Inspector<'_>, stored: &Stored) -> Option<String> {
+    match view.check("whether a pod would be admitted", trial(view, stored)?)? {
+        Outcome::Refusal(refusal) => refusal,
+        _ => None,
+    }
+}
+
+/// A dry run of a pod from the workload's template. The workload controls the pod, so that the store applies the same
+/// share and reserve as to its real pods.
+fn trial(view: &Inspector<'_>, stored: &Stored) -> Option<Check> {
     #[derive(Deserialize)]
     struct Object {
         spec: Spec,
@@ -231,11 +269,15 @@ fn trial(stored: &Stored) -> Option<Check> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Spec {
+        #[serde(default)]
         template: Value,
+        #[serde(default)]
+        job_template: Value,
         #[serde(default)]
         volume_claim_templates: Vec<Value>,
     }
-    let Spec { template: mut pod, volume_claim_templates } = stored.decode::<Object>().ok()?.spec;
+    let Spec { template, job_template, volume_claim_templates } = stored.decode::<Object>().ok()?.spec;
+    let mut pod = if job_template.is_null() { template } else { job_template["spec"]["template"].clone() };
     let mut volumes = pod["spec"]["volumes"].as_array().cloned().unwrap_or_default();
     for name in volume_claim_templates.iter().map(|claim| &claim["metadata"]["name"]) {
         volumes.retain(|volume| volume["name"] != *name);
@@ -243,7 +285,11 @@ fn trial(stored: &Stored) -> Option<Check> {
     }
     let metadata = &pod["metadata"];
     let name = format!("{}-", stored.key.name);
-    let metadata = json!({"generateName": name, "labels": metadata["labels"], "annotations": metadata["annotations"]});
+    let kind = view.kind(&stored.key.resource)?;
+    let owner = json!({"apiVersion": kind.api_version(), "kind": kind.kind, "name": &*stored.key.name,
+        "uid": &*stored.meta().uid, "controller": true});
+    let metadata = json!({"generateName": name, "labels": metadata["labels"], "annotations": metadata["annotations"],
+        "ownerReferences": [owner]});
     pod.get_mut("spec")?.as_object_mut()?.insert("volumes".to_owned(), volumes.into());
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod["spec"]});
     Some(Check::Admission { namespace: stored.key.namespace.to_string(), pod })

@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::world::World;
 
+const FULL: &str = "the cluster is full: its objects use 16 MiB";
+const TEMPLATE: &str = "template: {spec: {containers: [{name: main}]}}";
 const RANGE: &str = "spec: {limits: [{type: Container, default: {cpu: '1'}, defaultRequest: {cpu: 500m}}]}";
 
 fn failure(message: &str) -> String {
@@ -185,6 +187,49 @@ fn runaway_is_named_with_the_command_that_scales_its_deployment() {
         .owned("ReplicaSet r", "Deployment web");
     let report = world.why("rs/r").render();
     assert!(report.contains("kubectl scale -n default deployment/web --replicas="), "{report}");
+}
+
+#[test]
+fn full_state_is_found_without_an_event() {
+    let world = World::new()
+        .with("ConfigMap large", &format!("data: {{a: {}}}", "x".repeat(10_000)))
+        .with("StatefulSet s", &format!("spec: {{replicas: 1, {TEMPLATE}}}"))
+        .with("DaemonSet d", &format!("spec: {{{TEMPLATE}}}, status: {{desiredNumberScheduled: 2}}"))
+        .with("Job j", &format!("spec: {{{TEMPLATE}}}"))
+        .with("CronJob c", &format!("spec: {{schedule: '* * * * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}"));
+    let workloads = [
+        ("StatefulSet s", "statefulset/s"),
+        ("DaemonSet d", "daemonset/d"),
+        ("Job j", "job/j"),
+        ("CronJob c", "cronjob/c"),
+    ];
+    for (owner, object) in workloads {
+        world.refusing(owner, FULL).problem(object, "Namespace default has 1 configmaps");
+    }
+}
+
+#[test]
+fn job_with_pods_is_blamed_on_a_full_state_only_if_it_wants_more() {
+    let world = World::new()
+        .with("Job j", &format!("spec: {{parallelism: 1000000, {TEMPLATE}}}"))
+        .pod("p", "")
+        .owned("Pod p", "Job j")
+        .refusing("Job j", "the cluster is full for pods of Job j: they have used up their share");
+    world.problem("job/j", "the pods of Job j have used up their share");
+    for fields in ["spec: {parallelism: 1}", "spec: {completions: 3}, status: {succeeded: 2}", "status: {succeeded: 1}"]
+    {
+        let report = world.with("Job j", fields).why("job/j").render();
+        assert!(!report.contains("cannot grow"), "{fields}: {report}");
+    }
+}
+
+#[test]
+fn cron_job_that_is_on_time_is_not_blamed_on_a_full_state() {
+    let spec = format!("spec: {{schedule: '0 * * * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
+    let world = World::new().with("CronJob c", &spec).refusing("CronJob c", FULL);
+    let world = world.with("CronJob c", "status: {lastScheduleTime: '2026-01-01T01:00:00Z'}");
+    let report = world.why("cronjob/c").render();
+    assert!(!report.contains("cannot grow"), "{report}");
 }
 
 #[test]

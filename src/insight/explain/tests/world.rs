@@ -19,6 +19,8 @@ pub(super) struct World {
     /// Pod, whether it is UDP, and address.
     sockets: Vec<(&'static str, bool, &'static str)>,
     hidden: &'static [&'static str],
+    /// The uid of a controller, and the message with which dry runs of its pods are refused.
+    refusal: Option<(&'static str, &'static str)>,
 }
 
 impl Access for World {
@@ -51,7 +53,7 @@ impl World {
         database.has_status = true;
         let (objects, verdicts, sockets) = Default::default();
         let node = "spec: {podCIDR: 10.1.1.0/24}, status: {conditions: [{type: Ready, status: 'True'}]}";
-        let world = Self { objects, custom: [Arc::new(database)], verdicts, sockets, hidden: &[] };
+        let world = Self { objects, custom: [Arc::new(database)], verdicts, sockets, hidden: &[], refusal: None };
         world.with("Node a", node).with("Node b", node).with("Namespace default", "")
     }
 
@@ -115,6 +117,11 @@ impl World {
         Self { hidden, ..self.clone() }
     }
 
+    /// Refuses dry runs of the pods that `owner` controls.
+    pub fn refusing(&self, owner: &'static str, message: &'static str) -> Self {
+        Self { refusal: Some((owner, message)), ..self.clone() }
+    }
+
     /// The report about an object, or about the cluster if that is empty, after all checks.
     pub fn why(&self, object: &str) -> Report {
         let put = |(key, kind, value): &(Key, Arc<Kind>, Value)| Change::Put {
@@ -138,6 +145,11 @@ impl World {
     }
 
     fn outcome(&self, check: &Check) -> Outcome {
+        if let (Check::Admission { pod, .. }, Some((owner, message))) = (check, self.refusal) {
+            let reference = &pod["metadata"]["ownerReferences"][0];
+            let is_refused = reference["uid"] == owner && reference["controller"] == true;
+            return Outcome::Refusal(is_refused.then(|| message.to_owned()));
+        }
         let (Check::Listeners { pod, .. } | Check::UdpListeners { pod, .. }) = check else {
             return Outcome::Lines(Vec::new());
         };
