@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use serde_json::{Map, Value, json};
 
 use super::declaration::{Declaration, USER_METADATA};
+use super::equality::is_equal_field;
 use super::pod::affinity;
 use crate::columns::{AGE, Column, NAME};
 use crate::validation::{Faults, is_empty, list, names, text};
@@ -25,7 +26,7 @@ pub(super) static RESOURCE_CLAIM: Declaration = Declaration {
         }
     }),
     validate: Some(|faults, value| devices(faults, "spec.devices", &value["spec"]["devices"])),
-    immutable: &["spec"],
+    validate_update: Some(|faults, old, new| immutable_spec(faults, "k8s.io.api.resource.v1.ResourceClaim", old, new)),
     columns: &[
         NAME,
         Column::text("State", "Whether the claim has devices, and pods use it.").made(|object, _| json!(state(object))),
@@ -43,7 +44,9 @@ pub(super) static RESOURCE_CLAIM_TEMPLATE: Declaration = Declaration {
         }
     }),
     validate: Some(|faults, value| devices(faults, "spec.spec.devices", &value["spec"]["spec"]["devices"])),
-    immutable: &["spec"],
+    validate_update: Some(|faults, old, new| {
+        immutable_spec(faults, "k8s.io.api.resource.v1.ResourceClaimTemplate", old, new);
+    }),
     columns: &[NAME, AGE],
     returns_deleted: true,
     ..Declaration::plain(GROUP, "v1", "ResourceClaimTemplate", "resourceclaimtemplates")
@@ -143,6 +146,13 @@ fn slice_defaults(map: &mut Map<String, Value>) {
 fn added(rule: &mut Value, time: &Value) {
     if let Some(taint) = object(rule.pointer_mut("/spec/taint")).filter(|_| !time.is_null()) {
         set_default(taint, "timeAdded", time.clone());
+    }
+}
+
+/// Refuses a change of the spec. Another unit for the same quantity is no change.
+fn immutable_spec(faults: &mut Faults, message: &str, old: &Value, new: &Value) {
+    if !is_equal_field(message, "spec", &old["spec"], &new["spec"]) {
+        faults.invalid("spec", &new["spec"], "field is immutable");
     }
 }
 
@@ -317,4 +327,33 @@ fn state(object: &Value) -> String {
         words.push("reserved");
     }
     words.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(memory: &str) -> Value {
+        let exactly = json!({"deviceClassName": "gpu", "capacity": {"requests": {"memory": memory}}});
+        json!({"spec": {"devices": {"requests": [{"name": "a", "exactly": exactly}]}}})
+    }
+
+    fn update_errors(declaration: &Declaration, old: &Value, new: &Value) -> usize {
+        let mut faults = Faults::default();
+        let validate = declaration.validate_update.unwrap();
+        validate(&mut faults, old, new);
+        faults.causes().len()
+    }
+
+    #[test]
+    fn requested_capacity_may_change_its_unit_but_not_its_amount() {
+        for (memory, errors) in [("1073741824", 0), ("2Gi", 1)] {
+            let old = claim("1Gi");
+            let new = claim(memory);
+            assert_eq!(update_errors(&RESOURCE_CLAIM, &old, &new), errors, "{memory}");
+            let old = json!({"spec": old});
+            let new = json!({"spec": new});
+            assert_eq!(update_errors(&RESOURCE_CLAIM_TEMPLATE, &old, &new), errors, "{memory}");
+        }
+    }
 }
