@@ -449,3 +449,24 @@ fn served_and_storage_versions_are_read_from_the_crd() {
     assert_eq!(beta.columns.len(), 1);
     assert!(matches!(Definition::read(&json!({}), None), Err(Error::Missing(_))));
 }
+
+#[test]
+fn conversion_url_may_have_an_upper_case_scheme_but_no_space() {
+    for (url, errors) in [("HTTPS://example.com/convert", 0), ("https://example.com/a b", 1), ("https://a b/", 1)] {
+        let webhook = json!({"conversionReviewVersions": ["v1"], "clientConfig": {"url": url}});
+        let value = with(&[("/spec/conversion", json!({"strategy": "Webhook", "webhook": webhook}))]);
+        assert_eq!(create(&value, None).len(), errors, "{url}");
+    }
+}
+
+#[test]
+fn approval_may_have_text_after_its_url() {
+    for (approval, errors) in [("https://example.com/pull/1, https://example.com/pull/2", 0), ("https://a b/", 1)] {
+        let value = with(&[
+            ("/metadata/name", json!("crontabs.stable.k8s.io")),
+            ("/metadata/annotations", json!({"api-approved.kubernetes.io": approval})),
+            ("/spec/group", json!("stable.k8s.io")),
+        ]);
+        assert_eq!(create(&value, None).len(), errors, "{approval}");
+    }
+}

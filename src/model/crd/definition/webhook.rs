@@ -98,7 +98,7 @@ pub(super) struct Url<'a> {
 impl<'a> Url<'a> {
     /// Parses an absolute URL.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
-        if text.bytes().any(|byte| byte.is_ascii_control() || byte == b' ') {
+        if text.bytes().any(|byte| byte.is_ascii_control()) {
             return None;
         }
         let (rest, fragment) = match text.split_once('#') {
@@ -121,6 +121,9 @@ impl<'a> Url<'a> {
             _ => ("", rest),
         };
         let authority = rest.strip_prefix("//").map_or("", |rest| rest.split('/').next().unwrap_or_default());
+        if authority.contains(' ') {
+            return None;
+        }
         let (user, host) = match authority.rsplit_once('@') {
             Some((user, host)) => (Some(user), host),
             None => (None, authority),
@@ -134,7 +137,11 @@ fn url(text: &str, path: &FieldPath<'_>, faults: &mut Faults) {
     let Some(url) = Url::parse(text) else {
         return faults.required(path, format!("url must be a valid URL: parse {text:?}: invalid character{FORM}"));
     };
-    if url.scheme != "https" {
+    // Upstream escapes spaces in the path; the client for webhooks does not.
+    if text.contains(' ') {
+        faults.invalid_text(path, text, "must not contain spaces; write %20");
+    }
+    if !url.scheme.eq_ignore_ascii_case("https") {
         faults.invalid_text(path, url.scheme, format!("'https' is the only allowed URL scheme{FORM}"));
     }
     if url.host.is_empty() {
