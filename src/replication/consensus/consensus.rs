@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use base::metrics::Exposition;
@@ -300,7 +300,7 @@ impl Consensus {
         let hints = commit_hints::run(inner.commit_hints.clone(), inner.id, inner.raft.clone(), inner.applied.clone());
         tasks.spawn_critical("commit-hints", hints);
         tasks.spawn_critical("forward", forward::run(Arc::clone(&inner), forward_queue));
-        let files = FileWatch::new(Arc::clone(&inner), scrub.storage.clone(), log.clone(), Arc::clone(&scrub.state));
+        let files = inner.file_watch(&scrub, log.clone());
         tasks.spawn_critical("files", Arc::clone(&files).run());
         let files = Mutex::new(Some(files));
         let followers = Arc::clone(&inner.followers);
@@ -643,6 +643,21 @@ impl Inner {
             monitor: Arc::clone(&self.monitor),
             counters: Arc::clone(&self.counters),
         }
+    }
+
+    fn file_watch(&self, scrub: &Scrub, log: LogStore) -> Arc<FileWatch> {
+        Arc::new(FileWatch {
+            owner: Owner { cluster: self.cluster.clone(), id: self.id },
+            storage: scrub.storage.clone(),
+            log,
+            state: Arc::clone(&scrub.state),
+            replica: Arc::clone(&self.replica),
+            applied_membership: self.applied_membership.clone(),
+            checkpoints: Arc::clone(&self.checkpoints),
+            findings: Arc::clone(&self.findings),
+            monitor: Arc::clone(&self.monitor),
+            loss: OnceLock::new(),
+        })
     }
 
     /// The connection to a member.

@@ -5,9 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use objects::{IndexedMeta, Key, Owner, Resource, kind};
+use objects::{IndexedMeta, Key, Owner, Resource};
 
-use crate::{State, Stored};
+use crate::Stored;
 
 /// The objects of one resource in one namespace that have the same controller, or that have none.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Consumer {
 pub struct Consumption {
     /// The number of objects.
     pub count: u64,
-    /// The size of all objects, as [`State::bytes`] counts it.
+    /// The size of all objects, as [`State::bytes`](crate::State::bytes) counts it.
     pub bytes: u64,
     /// The number of pods in the phase `Pending`.
     pub pending_count: u64,
@@ -81,6 +81,18 @@ impl Consumers {
             self.by_id.remove(&id);
         }
     }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Consumer, Consumption)> {
+        self.by_id.values().map(|(consumer, used)| (&**consumer, *used))
+    }
+
+    pub fn get(&self, key: &Key, meta: &IndexedMeta) -> Option<(&Consumer, Consumption)> {
+        self.by_id.get(&consumer_id(key, meta)).map(|(consumer, used)| (&**consumer, *used))
+    }
+
+    pub fn bytes_in(&self, namespace: &str) -> u64 {
+        self.bytes_by_namespace.get(namespace).copied().unwrap_or(0)
+    }
 }
 
 /// A hash that stands for an object's consumer, so that a lookup allocates nothing. Two consumers with the same hash
@@ -93,32 +105,4 @@ fn consumer_id(key: &Key, meta: &IndexedMeta) -> u64 {
 
 fn is_pending_pod(stored: &Stored) -> bool {
     stored.key.resource.as_str() == "pods" && stored.meta().field("status.phase") == "Pending"
-}
-
-impl State {
-    /// All consumers, in no particular order.
-    pub fn consumers(&self) -> impl Iterator<Item = (&Consumer, Consumption)> {
-        self.sizes().consumers.by_id.values().map(|(consumer, used)| (&**consumer, *used))
-    }
-
-    /// The consumer that an object with this key and metadata belongs to; `None` if it has no objects yet.
-    pub fn consumer_of(&self, key: &Key, meta: &IndexedMeta) -> Option<(&Consumer, Consumption)> {
-        self.sizes().consumers.by_id.get(&consumer_id(key, meta)).map(|(consumer, used)| (&**consumer, *used))
-    }
-
-    /// Size of the objects in a namespace.
-    pub fn bytes_in(&self, namespace: &str) -> u64 {
-        self.sizes().consumers.bytes_by_namespace.get(namespace).copied().unwrap_or(0)
-    }
-
-    /// The built-in object that people edit to shrink a consumer: its controller, or the Deployment of that ReplicaSet.
-    pub fn workload_of(&self, consumer: &Consumer) -> Option<&Arc<Stored>> {
-        let find = |owner: &Owner| {
-            let resource = kind::by_kind(&owner.api_version, &owner.kind)?.resource();
-            self.get(&Key::new(resource, &consumer.namespace, &owner.name)).filter(|it| it.meta().uid == owner.uid)
-        };
-        let controller = find(consumer.controller.as_ref()?)?;
-        let deployment = controller.meta().controller().filter(|owner| &*owner.kind == "Deployment");
-        deployment.and_then(find).or(Some(controller))
-    }
 }

@@ -2,11 +2,12 @@
 //! along with each change and recomputed from the rows of a snapshot; not replicated.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use imbl::OrdMap;
-use objects::{Key, Object, Resource};
+use objects::{IndexedMeta, Key, Object, Owner, Resource, kind};
 
-use crate::consumers::Consumers;
+use crate::consumers::{Consumer, Consumers, Consumption};
 use crate::{Change, State, Stored};
 
 /// Overhead of an object beside its content: its row, its names and its place in memory.
@@ -23,7 +24,7 @@ pub(crate) struct Sizes {
     all: u64,
     /// Bytes and number of objects.
     by_resource: OrdMap<Resource, (u64, usize)>,
-    pub consumers: Consumers,
+    consumers: Consumers,
 }
 
 impl Sizes {
@@ -75,6 +76,32 @@ impl State {
         let new: BTreeMap<&Key, u64> = changes.iter().map(|change| (change.key(), size_after(change))).collect();
         let old = new.keys().map(|key| self.get(key).map_or(0, |stored| size(&stored.object))).sum::<u64>();
         self.bytes() - old + new.values().sum::<u64>()
+    }
+
+    /// All consumers, in no particular order.
+    pub fn consumers(&self) -> impl Iterator<Item = (&Consumer, Consumption)> {
+        self.sizes().consumers.iter()
+    }
+
+    /// The consumer that an object with this key and metadata belongs to; `None` if it has no objects yet.
+    pub fn consumer_of(&self, key: &Key, meta: &IndexedMeta) -> Option<(&Consumer, Consumption)> {
+        self.sizes().consumers.get(key, meta)
+    }
+
+    /// Size of the objects in a namespace.
+    pub fn bytes_in(&self, namespace: &str) -> u64 {
+        self.sizes().consumers.bytes_in(namespace)
+    }
+
+    /// The built-in object that people edit to shrink a consumer: its controller, or the Deployment of that ReplicaSet.
+    pub fn workload_of(&self, consumer: &Consumer) -> Option<&Arc<Stored>> {
+        let find = |owner: &Owner| {
+            let resource = kind::by_kind(&owner.api_version, &owner.kind)?.resource();
+            self.get(&Key::new(resource, &consumer.namespace, &owner.name)).filter(|it| it.meta().uid == owner.uid)
+        };
+        let controller = find(consumer.controller.as_ref()?)?;
+        let deployment = controller.meta().controller().filter(|owner| &*owner.kind == "Deployment");
+        deployment.and_then(find).or(Some(controller))
     }
 }
 

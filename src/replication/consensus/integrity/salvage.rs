@@ -12,17 +12,19 @@ use std::time::Duration;
 
 use database::{Batch, Closed, Durability, Owner, Storage};
 use state::State;
-use tokio::sync::Mutex;
+use store::Replica;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tracing::{debug, error};
 
 use super::message::Stage;
-use crate::consensus::Inner;
+use super::{Checkpoints, Findings};
 use crate::quorum::is_quorum;
 use crate::raft_storage::log_store::{LogCopy, LogStore};
 use crate::raft_storage::state_machine::Applied;
 use crate::raft_storage::writer::table_of;
-use crate::rollback::Halt;
+use crate::rollback::{Halt, Monitor};
+use crate::types::Membership;
 use crate::{Error, formats};
 
 /// Interval between checks of the files.
@@ -90,19 +92,20 @@ impl std::fmt::Debug for Salvage {
 
 /// Checks the files of the database, which it keeps open.
 pub struct FileWatch {
-    inner: Arc<Inner>,
-    storage: Storage,
-    log: LogStore,
-    state: Arc<Mutex<State>>,
+    pub owner: Owner,
+    pub storage: Storage,
+    pub log: LogStore,
+    pub state: Arc<Mutex<State>>,
+    pub replica: Arc<Replica>,
+    pub applied_membership: watch::Receiver<Membership>,
+    pub checkpoints: Arc<Checkpoints>,
+    pub findings: Arc<Findings>,
+    pub monitor: Arc<Monitor>,
     /// The first loss that was found. A file that returns may lack the writes since then.
-    loss: OnceLock<String>,
+    pub loss: OnceLock<String>,
 }
 
 impl FileWatch {
-    pub fn new(inner: Arc<Inner>, storage: Storage, log: LogStore, state: Arc<Mutex<State>>) -> Arc<Self> {
-        Arc::new(Self { inner, storage, log, state, loss: OnceLock::new() })
-    }
-
     /// Checks until it is dropped, and halts this master when its database must be written again.
     pub async fn run(self: Arc<Self>) {
         loop {
@@ -110,7 +113,7 @@ impl FileWatch {
             let Some(reason) = self.find_loss().await else { continue };
             // Halting without a salvage would give up the state too. An unreadable entry may yet be replaced.
             match self.copy(&reason).await {
-                Ok(_) => self.inner.monitor.halt(Halt::Damaged(reason)),
+                Ok(_) => self.monitor.halt(Halt::Damaged(reason)),
                 Err(error) => error!(reason, %error, "cannot write the database again yet; run `barque backup create`"),
             }
         }
@@ -142,28 +145,26 @@ impl FileWatch {
 
     /// Whether enough other masters have reported no damage. They may be down for now.
     fn others_can_repair(&self) -> bool {
-        let inner = &self.inner;
-        let applied = inner.applied_membership.borrow().clone();
-        let is_intact = |id: u64| inner.findings.damage(id).is_none_or(|damage| damage.stage == Stage::Refilling);
-        let intact = applied.membership().voter_ids().filter(|id| *id != inner.id && is_intact(*id)).collect();
-        inner.replica.shared().level() >= state::level::DIGESTS
+        let applied = self.applied_membership.borrow().clone();
+        let is_intact = |id: u64| self.findings.damage(id).is_none_or(|damage| damage.stage == Stage::Refilling);
+        let intact = applied.membership().voter_ids().filter(|id| *id != self.owner.id && is_intact(*id)).collect();
+        self.replica.shared().level() >= state::level::DIGESTS
             && is_quorum(applied.membership().get_joint_config(), &intact)
     }
 
     async fn copy(&self, reason: &str) -> Result<Salvage, Error> {
-        let inner = &self.inner;
         // The state machine records checkpoints and memberships under this lock.
         let state = self.state.lock().await;
-        let last = inner.checkpoints.newest().map(|(entry, _)| entry);
-        let membership = inner.applied_membership.borrow().clone();
+        let last = self.checkpoints.newest().map(|(entry, _)| entry);
+        let membership = self.applied_membership.borrow().clone();
         let log = self.log.copy(last).await.map_err(|error| Error::Damaged(error.to_string()))?;
         Ok(Salvage {
             reason: reason.to_owned(),
-            owner: Owner { cluster: inner.cluster.clone(), id: inner.id },
+            owner: self.owner.clone(),
             state: state.clone(),
             applied: Applied { last, membership },
             log,
-            progress: inner.monitor.encoded_record()?,
+            progress: self.monitor.encoded_record()?,
             former_database: self.storage.closed(),
         })
     }
