@@ -107,8 +107,9 @@ async fn measure(site: &mut Site, load: Load, duration: Duration) -> Result<Outc
     let term = site.term().await?;
     let readiness = workload::readiness(&admin).await?;
 
-    let mut tasks = load.start(&admin, &viewer).await?;
+    load.create_objects(&admin).await?;
     let end = Instant::now() + duration;
+    let mut tasks = load.start_requests(&admin, &viewer, end);
     // The bystander has a runtime of its own, so that its latencies include no waiting behind the viewer's tasks.
     let bystanding = tokio::task::spawn_blocking(move || {
         harness::block_on(async || {

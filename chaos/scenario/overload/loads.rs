@@ -1,7 +1,7 @@
 //! The loads: a runaway Deployment, and the large objects that the viewer reads.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, PatchKind};
 use harness::{Error, IMAGE};
@@ -44,23 +44,28 @@ impl Load {
         self == part || self == Self::Together
     }
 
-    /// Starts the load. Its requests end when the returned tasks are dropped.
-    pub async fn start(self, admin: &Client, viewer: &Arc<Viewer>) -> Result<JoinSet<()>, Error> {
-        let mut tasks = JoinSet::new();
+    /// Creates the objects of the load.
+    pub async fn create_objects(self, admin: &Client) -> Result<(), Error> {
         if self != Self::Runaway {
             create_large_maps(admin).await?;
         }
         if self.includes(Self::Runaway) {
             create_runaway(admin).await?;
         }
+        Ok(())
+    }
+
+    /// Starts the requests of the load, which go on until `end`.
+    pub fn start_requests(self, admin: &Client, viewer: &Arc<Viewer>, end: Instant) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
         if self.includes(Self::Lists) {
-            viewer.start_lists(LARGE_MAPS, &mut tasks);
+            viewer.start_lists(LARGE_MAPS, end, &mut tasks);
         }
         if self.includes(Self::Watches) {
-            viewer.start_watches(LARGE_MAPS, &mut tasks);
-            tasks.spawn(change_large_maps(admin.clone()));
+            viewer.start_watches(LARGE_MAPS, end, &mut tasks);
+            tasks.spawn(change_large_maps(admin.clone(), end));
         }
-        Ok(tasks)
+        tasks
     }
 }
 
@@ -103,8 +108,8 @@ async fn create_large_maps(admin: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-async fn change_large_maps(admin: Client) {
-    for number in (0..LARGE_MAP_COUNT).cycle() {
+async fn change_large_maps(admin: Client, end: Instant) {
+    for number in (0..LARGE_MAP_COUNT).cycle().take_while(|_| Instant::now() < end) {
         let patch = json!({"data": {"version": base::random::suffix(5)}});
         if let Err(error) = admin.patch(&format!("{LARGE_MAPS}/report-{number}"), PatchKind::Merge, &patch).await {
             eprintln!("failed to change ConfigMap report-{number}: {error}");

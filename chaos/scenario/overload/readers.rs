@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::Kubeconfig;
 use harness::Error;
@@ -66,13 +66,13 @@ impl Viewer {
         }))
     }
 
-    /// Keeps [`LISTS`] lists of a collection in flight, until the tasks are dropped.
-    pub fn start_lists(self: &Arc<Self>, path: &'static str, tasks: &mut JoinSet<()>) {
+    /// Keeps [`LISTS`] lists of a collection in flight until `end`.
+    pub fn start_lists(self: &Arc<Self>, path: &'static str, end: Instant, tasks: &mut JoinSet<()>) {
         for reader in 0..LISTS {
             let viewer = Arc::clone(self);
             tasks.spawn(async move {
                 tokio::time::sleep(RAMP * reader).await;
-                loop {
+                while Instant::now() < end {
                     if viewer.list(reader, path).await.is_err() {
                         tokio::time::sleep(RETRY_AFTER).await;
                     }
@@ -81,14 +81,14 @@ impl Viewer {
         }
     }
 
-    /// Keeps [`WATCHES`] watches open without reading them, until the tasks are dropped. Each fifth one watches all pods.
-    pub fn start_watches(self: &Arc<Self>, path: &'static str, tasks: &mut JoinSet<()>) {
+    /// Keeps [`WATCHES`] watches open without reading them until `end`. Each fifth one watches all pods.
+    pub fn start_watches(self: &Arc<Self>, path: &'static str, end: Instant, tasks: &mut JoinSet<()>) {
         for reader in 0..WATCHES {
             let viewer = Arc::clone(self);
             let collection = if reader.is_multiple_of(5) { "/api/v1/pods" } else { path };
             tasks.spawn(async move {
                 tokio::time::sleep(RAMP * reader).await;
-                loop {
+                while Instant::now() < end {
                     if viewer.stall(reader, collection).await.is_err() {
                         tokio::time::sleep(RETRY_AFTER).await;
                     }
