@@ -33,7 +33,7 @@ const DISPUTE_EXPIRY: u64 = 65_000;
 pub struct Damaged {
     /// The action that has made its state differ, until its data is replaced.
     diverged_by: Option<Action>,
-    /// Its data was replaced, and has not been damaged again.
+    /// The master's data was replaced, and has not been damaged again.
     is_replaced: bool,
     /// A leader has seen a state that differs from its own, and no majority.
     was_disputed: bool,

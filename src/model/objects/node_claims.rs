@@ -111,9 +111,9 @@ impl Claims {
 pub enum Presence {
     /// The leader has not missed its heartbeats yet.
     Alive,
-    /// Its agent was stopped, and is silent.
+    /// The node's agent was stopped, and is silent.
     AgentStopped,
-    /// Its machine reboots, or answers other nodes. The leader ends this state after five minutes.
+    /// The machine reboots, or answers other nodes. The leader ends this state after five minutes.
     ExpectedBack,
     /// It was shut down, has failed, or has never reported.
     Gone,

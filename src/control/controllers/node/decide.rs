@@ -39,9 +39,12 @@ pub(super) fn ready_reason(node: &Value) -> &str {
 
 /// How long the condition `Ready` has been `Unknown`, with its time `corrected` for jumps of the clock.
 pub(super) fn unknown_for(node: &Value, now: Timestamp, corrected: impl Fn(Timestamp) -> Timestamp) -> Duration {
+    if ready(node) != "Unknown" {
+        return Duration::ZERO;
+    }
     let since = conditions::field(&node["status"], "Ready", "lastTransitionTime").parse::<Timestamp>().ok();
     // The time has whole seconds: count from the end of that second.
-    let elapsed = since.filter(|_| ready(node) == "Unknown").map(|since| now.duration_since(corrected(since)));
+    let elapsed = since.map(|since| now.duration_since(corrected(since)));
     let elapsed = elapsed.and_then(|elapsed| Duration::try_from(elapsed).ok()).unwrap_or_default();
     elapsed.saturating_sub(Duration::from_secs(1))
 }

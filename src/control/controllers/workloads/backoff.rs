@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn pod_backoff_doubles_per_failure_and_resets_after_a_quiet_period() {
-        let (mut backoff, start) = (PodBackoff::up_to(Duration::from_secs(900)), Instant::now());
+        let mut backoff = PodBackoff::up_to(Duration::from_secs(900));
+        let start = Instant::now();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let seconds = |wait: Option<Duration>| wait.map(|wait| wait.as_secs());
         for (second, expected) in [(0, None), (0, Some(1)), (1, None), (2, Some(1)), (3, None), (4, Some(3)), (7, None)]

@@ -432,8 +432,8 @@ impl LocalVolumes {
         base::spawn_blocking(move || folder_usage(&folder)).await.ok()
     }
 
-    /// Deletes for good what was put away a day ago, and what abandoned moves have left. `ages` is the result of the last
-    /// call, since which the time `passed`.
+    /// Purges the volumes that were deleted a day ago, and the files of abandoned moves. `ages` is the result of the last
+    /// call, and `passed` the time since then.
     pub async fn remove_expired(&self, ages: Option<[Expiry; 2]>, passed: Duration) -> Option<[Expiry; 2]> {
         let folders = [deleted::FOLDER, transfer::INCOMING].map(|name| self.place.path().join(name));
         let remove = move || {
