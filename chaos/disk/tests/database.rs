@@ -67,3 +67,24 @@ fn durable_database_write_issues_exactly_one_sync() {
     (0..100).for_each(sync);
     assert_eq!(mounted.disk.counters().syncs - before, 100);
 }
+
+#[test]
+fn files_that_grow_during_their_check_are_not_taken_for_damaged() {
+    let mounted = Mounted::new();
+    let storage = Storage::open(&mounted.at("data")).unwrap();
+    std::thread::scope(|scope| {
+        let writing = scope.spawn(|| {
+            for index in 1..=5_000 {
+                let mut batch = Batch::new();
+                batch.append(index, vec![7; 300]);
+                storage.write(&batch, Durability::Synced).unwrap();
+            }
+        });
+        while !writing.is_finished() {
+            storage.check_files().unwrap();
+        }
+    });
+    let closed = storage.closed();
+    drop(storage);
+    assert!(closed.wait(testkit::PATIENCE));
+}

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -139,8 +139,9 @@ impl GrowingFile {
             let mut bytes = vec![0; count as usize];
             file.read_exact_at(&mut bytes, offset).map(|()| bytes).map_err(failed(path))
         };
+        // On FUSE, the size in the metadata can include an append that cannot be read yet.
+        let length = (&file).seek(SeekFrom::End(0)).map_err(failed(path))?;
         // The new end is read first, so that a truncation during this check cannot go unnoticed.
-        let length = metadata.len();
         let end_offset = length.saturating_sub(END_BYTES);
         let end = read(end_offset, length - end_offset)?;
         if length < self.length_min || read(self.end_offset, self.end.len() as u64)? != self.end {
