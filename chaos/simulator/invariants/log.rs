@@ -150,8 +150,14 @@ impl Logs {
         after.check(master)?;
         let had = (before.vote, before.last());
         let has = (after.vote, after.last());
-        let is_kept = after.applied >= before.applied && (has == had || !has_written_all);
-        ensure!(is_kept, "rewrite-forgets", "m{master} had {had:?}, and has written {has:?}");
+        ensure!(has == had || !has_written_all, "rewrite-forgets", "m{master} had {had:?}, and has written {has:?}");
+        ensure!(
+            after.applied >= before.applied,
+            "rewrite-forgets",
+            "m{master} had applied {:?}, and has written the state of {:?}",
+            before.applied,
+            after.applied
+        );
         if after.vote != before.vote {
             self.record_vote(master, before.vote)?;
         }

@@ -122,8 +122,16 @@ impl FileWatch {
     /// Checks once more, after openraft has stopped. Returns the content of the database if that must be written again.
     pub async fn finish(self: Arc<Self>) -> Option<Salvage> {
         let reason = timeout(LAST_CHECK_DEADLINE, self.find_loss()).await.ok()??;
+        // After the deadline the copy is still safe: it has the entries that the state lacks.
+        let _ = timeout(LAST_CHECK_DEADLINE, self.state_machine_ended()).await;
         let copied = self.copy(&reason).await;
         copied.inspect_err(|error| error!(reason, %error, "failed to save the database from memory")).ok()
+    }
+
+    /// Waits until the state machine is dropped. It may still be applying entries when openraft has stopped.
+    async fn state_machine_ended(&self) {
+        let mut membership = self.applied_membership.clone();
+        while membership.changed().await.is_ok() {}
     }
 
     async fn find_loss(&self) -> Option<String> {
