@@ -53,7 +53,7 @@ pub struct Field {
     pub patch_merge_key: Option<&'static str>,
     /// Default that upstream declares on the field, as JSON text or `ref(CONSTANT)`.
     pub default: Option<&'static str>,
-    /// Whether the field is neither optional nor left out of JSON when empty.
+    /// Whether the field stays in JSON when it is empty. An optional list, map or struct never counts as such.
     pub required: bool,
     /// Whether an empty value differs from an absent one (a pointer upstream): then it is kept, and gets no default.
     /// Lists and maps are no pointers.

@@ -408,7 +408,7 @@ fn kubectl_bodies_decode_to_the_requested_objects() {
             "6b3873000a280a1861757468656e7469636174696f6e2e6b38732e696f2f7631120c546f6b656e52657175657374121d0a100a0012001a\
              0022002a00320038004200120320d8041a040a0012001a002200",
             json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "metadata": {},
-                "spec": {"expirationSeconds": 600}, "status": {}}),
+                "spec": {"expirationSeconds": 600}, "status": {"token": ""}}),
         ),
     ] {
         let hex: String = hex.split_whitespace().collect();
