@@ -108,8 +108,11 @@ impl Content {
             let is_new = objects::time::parse(&text).is_ok_and(|last| (corrected..=base::clock::now()).contains(&last));
             if is_new { Ok(()) } else { Err(text) }
         });
-        let refusal = kubectl(&self.revoked, "get --raw /api/v1/namespaces/default/secrets").unwrap_err();
-        assert!(refusal.contains("was revoked"), "{refusal}");
+        // This kubeconfig may name another master, which renews its certificate within ten seconds.
+        until("the refusal of the revoked certificate", || {
+            let refusal = kubectl(&self.revoked, "get --raw /api/v1/namespaces/default/secrets").unwrap_err();
+            if refusal.contains("was revoked") { Ok(()) } else { Err(refusal) }
+        });
         assert_eq!(secrets(&self.admin).unwrap(), self.secrets, "join tokens and signing keys");
         let field =
             |job: &str, path: &str| kubectl(&self.admin, &format!("get job {job} -o jsonpath={{{path}}}")).unwrap();
