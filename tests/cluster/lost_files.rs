@@ -159,6 +159,24 @@ fn keys_are_not_written_below_their_unmounted_disk() {
 }
 
 #[test]
+fn keys_are_written_again_after_a_bind_mount_onto_itself() {
+    require!(testkit::precondition::is_root(), "root");
+    let folder = tempfile::tempdir().unwrap();
+    let (place, running) = lone_master(folder.path());
+    shell(folder.path(), "mount --bind m m");
+    // The second check that writes the record has begun after the mount.
+    for _ in 0..2 {
+        shell(&place.dir, "rm master.json");
+        until("the record", || place.dir.join("master.json").exists());
+    }
+    shell(&place.dir, "rm -r pki");
+    let written = testkit::Wait::new("the keys").poll(|| place.dir.join("pki/authority.json").exists());
+    drop(running);
+    shell(folder.path(), "umount --lazy m");
+    written.unwrap();
+}
+
+#[test]
 fn joined_master_serves_nothing_and_is_no_endpoint_until_it_has_the_state() {
     require!(testkit::precondition::kubectl().is_some(), "kubectl");
     let folder = tempfile::tempdir().unwrap();

@@ -157,8 +157,16 @@ impl Keeper {
     /// Writes the keys again if they are lost, and returns how they were lost.
     fn restore_keys(&self, authority: &Authority) -> Result<Option<String>, Error> {
         let path = self.dir.join(record::KEYS);
+        // Checked each time: only while the directory exists can a harmless change of its mount be recognized.
+        let has_disk = self.location.has_disk_of_keys()?;
         let loss = find_loss(&path, |found: AuthorityBundle| found == *authority.bundle())?;
-        if loss.is_none() || !self.location.has_disk_of_keys()? {
+        if loss.is_none() {
+            return Ok(None);
+        }
+        if !has_disk {
+            let path = path.display();
+            self.failures
+                .line(|left_out| warn!(%path, left_out, "the disk of the keys is not mounted: mount it again"));
             return Ok(None);
         }
         let _lock = self.lock_folder()?;
