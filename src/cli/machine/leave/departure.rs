@@ -35,6 +35,8 @@ pub enum Obstacle {
     RunsElsewhere(String),
     /// The machine at this address can still take the node back: this one is a clone, or has its disk.
     NodeClaimed(IpAddr),
+    /// As `NodeClaimed`, but a master of the cluster runs here, which the quorum may need.
+    NodeClaimedBesideMaster(IpAddr),
     /// The cluster has a quorum and counts on this master, but a check failed.
     Failed(String),
 }
@@ -83,13 +85,16 @@ impl Departure {
         };
         client.endpoints().replace(views.iter().map(|(_, address, _)| address.clone()))?;
         let mut master = None;
+        let mut is_master_running = false;
         if let Some(member::Master { id: Some(id), api, .. }) = &member.master {
             let id = *id;
             let Seats(seats) = decode(view["members"].clone(), "the list of masters")?;
             // By id: a replacement of this master has its name.
             master = seats.iter().find(|seat| seat.id == id).cloned();
             let running = views.iter().find(|(.., view)| view.as_ref().is_ok_and(|view| view["id"] == id));
-            if let Some((_, address, _)) = running.filter(|_| master.is_some())
+            is_master_running = master.is_some() && running.is_some();
+            if is_master_running
+                && let Some((_, address, _)) = running
                 && Box::pin(runs_elsewhere(&client, id, api, address)).await?
             {
                 return Err(Obstacle::RunsElsewhere(address.authority()));
@@ -120,6 +125,9 @@ impl Departure {
             _ => (None, None),
         };
         if let Some(address) = node.as_ref().and_then(|own| own.senior_machine) {
+            if is_master_running {
+                return Err(Obstacle::NodeClaimedBesideMaster(address));
+            }
             return Err(Obstacle::NodeClaimed(address));
         }
         Ok(Self { client, master, node, node_name, is_clone })

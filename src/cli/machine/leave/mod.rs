@@ -178,6 +178,11 @@ fn overrule(obstacle: &Obstacle, force: bool, member: &Member) -> Result<String,
              clone, add --force to clean it without changing the cluster; if its disk was moved here, run `barque leave` \
              again once the agent has run for ten minutes"
         ))),
+        Obstacle::NodeClaimedBesideMaster(address) => Err(refusal(&format!(
+            "this node last ran on another machine, at {address}, which can still take it back. If this machine is a \
+             clone, run `systemctl stop barque-master` and then `barque leave --force`; if its disk was moved here, run \
+             `barque leave` again once the agent has run for ten minutes"
+        ))),
         Obstacle::LastMaster if force => {
             Ok("It was the last master: any other machine needs `barque leave --force`.".into())
         }
@@ -255,6 +260,7 @@ mod tests {
             (Obstacle::NeededForQuorum("m2 is down".into()), "barque master remove NAME", None),
             (Obstacle::Failed("timed out".into()), "timed out", None),
             (Obstacle::RunsElsewhere("10.0.0.1:6443".into()), "is a clone", Some("was not changed")),
+            (Obstacle::NodeClaimedBesideMaster([10, 0, 0, 1].into()), "systemctl stop barque-master", None),
             (Obstacle::NodeClaimed([10, 0, 0, 1].into()), "is a clone", Some("was not changed")),
         ] {
             let error = overrule(&obstacle, false, &Member::default()).unwrap_err().to_string();
