@@ -11,8 +11,8 @@ pub const MASTER: &str = "barque-master.service";
 /// The node agent's unit.
 pub const NODE: &str = "barque-node.service";
 
-/// Longer than systemd's default stop timeout of 90 s.
-const DEADLINE: Duration = Duration::from_secs(120);
+/// Longer than the stop timeouts of the units.
+const DEADLINE: Duration = Duration::from_secs(330);
 /// For commands that only read.
 const QUERY_DEADLINE: Duration = Duration::from_secs(15);
 
@@ -96,7 +96,8 @@ mod tests {
     fn master_has_minutes_to_write_a_lost_database_at_a_stop() {
         let unit = include_str!("../../../config/barque-master.service");
         let seconds = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).expect("a stop timeout");
-        assert!(seconds.parse::<u64>().unwrap() >= 300, "{seconds}");
+        let seconds: u64 = seconds.parse().unwrap();
+        assert!((300..DEADLINE.as_secs()).contains(&seconds), "{seconds}");
     }
 
     #[test]
