@@ -71,9 +71,16 @@ async fn rejected_pods_are_replaced_with_a_backoff_and_do_not_pile_up() {
 
 #[tokio::test(start_paused = true)]
 async fn stateful_set_scales_down_in_a_full_cluster_that_refuses_its_missing_pod() {
+    for policy in ["Parallel", "OrderedReady"] {
+        scale_down_without_the_first_pod(policy).await;
+    }
+}
+
+async fn scale_down_without_the_first_pod(policy: &str) {
     let world = started().await;
     let set = world.create(workload("StatefulSet", "web", 5));
     world.until("all pods", |world| pods_of(world, "web").len() == 5).await;
+    world.edit(&set, |set| set["spec"]["podManagementPolicy"] = json!(policy));
     world.store.set_bytes_max(1);
     world.put(vec![Change::Delete { key: Key::new("pods", "default", "web-0") }]);
     world.edit(&set, |set| set["spec"]["replicas"] = json!(2));

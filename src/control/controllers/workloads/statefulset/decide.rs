@@ -155,6 +155,13 @@ pub(super) fn step(wanted: &Spec, pods: &[Replica], now: Timestamp) -> Step {
     step
 }
 
+/// The surplus pod that an ordered set deletes while a full cluster refuses its missing pod: the last one, once any
+/// later one is gone.
+pub(super) fn next_surplus<'a>(wanted: &Spec, pods: impl Iterator<Item = &'a Replica>) -> Option<&'a str> {
+    let last = pods.filter(|pod| !wanted.has(pod.ordinal)).max_by_key(|pod| pod.ordinal)?;
+    if last.info.terminating { None } else { Some(&last.info.name) }
+}
+
 /// Pods to delete because they are of an old template, the last first.
 fn outdated(wanted: &Spec, rolling: Rolling, kept: &[&Replica], now: Timestamp) -> Vec<String> {
     let is_old = |pod: &&&Replica| {

@@ -139,7 +139,7 @@ impl StatefulSets {
         pods: &[SetPod],
         step: Step,
     ) -> Result<bool, Error> {
-        let (replaced, surplus): (Vec<&SetPod>, Vec<&SetPod>) =
+        let (replaced, mut surplus): (Vec<&SetPod>, Vec<&SetPod>) =
             pods.iter().filter(|pod| step.delete.contains(&pod.1.info.name)).partition(|pod| wanted.has(pod.1.ordinal));
         let mut changed = self.delete_pods(owner, &replaced).await?;
         for &ordinal in &step.create {
@@ -149,6 +149,10 @@ impl StatefulSets {
                 Creation::Waiting => {}
                 // The surplus pods may be what fills the cluster.
                 Creation::NoRoom(error) => {
+                    if wanted.ordered {
+                        let next = decide::next_surplus(wanted, pods.iter().map(|pod| &pod.1));
+                        surplus.extend(pods.iter().find(|pod| Some(pod.1.info.name.as_str()) == next));
+                    }
                     let made_room = self.delete_pods(owner, &surplus).await?;
                     return if made_room { Ok(true) } else { Err(error) };
                 }
