@@ -246,12 +246,13 @@ impl World {
         self.masters().filter(is_unrepaired).map(|machine| machine.id).collect()
     }
 
+    /// Judged by what the master can read: rows are written without a sync, and an idle cluster makes none.
     fn is_overwritten(&self, machine: &Machine) -> bool {
         let reports_none = machine.status().is_some_and(|own| own.members.iter().all(|it| it.damage.is_none()));
         let disk = machine.disk().lock();
         reports_none
             && disk.durable().corrupted.is_none()
-            && self.reference.check_stored(machine.id, disk.durable()).is_ok()
+            && self.reference.check_stored(machine.id, disk.visible()).is_ok()
     }
 
     fn store_last_known(&mut self) {
