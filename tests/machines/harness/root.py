@@ -19,12 +19,16 @@ PACKAGES = (
     "apparmor ca-certificates curl dbus dmsetup e2fsprogs iproute2 iputils-ping kmod needrestart nftables "
     "openssh-server procps sudo systemd systemd-sysv udev xfsprogs docker-cli docker.io kubectl "
     # What cases set up.
-    "busybox-static docker-registry drbd-utils nfs-kernel-server socat ufw wireguard-go wireguard-tools "
+    "busybox-static docker-registry drbd-utils firewalld network-manager nfs-kernel-server socat ufw wireguard-go "
+    "wireguard-tools "
     # The guest's kernel, and the emulator, which runs from this tree so that the host needs none.
     "initramfs-tools linux-image-amd64 qemu-system-x86 qemu-utils"
 ).split()
 # Units that their packages enable. A case that needs one starts it.
-DISABLED = "docker-registry.service nfs-client.target nfs-server.service rpcbind.service rpcbind.socket".split()
+DISABLED = (
+    "docker-registry.service firewalld.service NetworkManager.service NetworkManager-wait-online.service "
+    "nfs-client.target nfs-server.service rpcbind.service rpcbind.socket"
+).split()
 
 
 def cached(name: str, inputs: str, build: Callable[[Path], None]) -> Path:
