@@ -28,9 +28,9 @@ const PLAIN: [&str; 25] = [
     "src/worker/agent/image_exchange/",
     "src/worker/devices/",
     "src/worker/volumes/replicas/",
-    "src/cli/access/",
-    "src/cli/admin/backup",
-    "src/cli/kubeconfig/",
+    "src/cli/commands/access/",
+    "src/cli/commands/admin/backup",
+    "src/cli/commands/kubeconfig/",
 ];
 
 struct Idiom {

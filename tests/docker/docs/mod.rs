@@ -1,5 +1,5 @@
 //! Tests of the documentation: the tutorial, and the lists of metrics and alerts. The generated reference pages are
-//! tested in `src/cli/reference/`.
+//! tested in `src/cli/machine/reference/`.
 
 mod metrics;
 mod tutorial;

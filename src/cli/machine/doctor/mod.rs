@@ -3,6 +3,7 @@
 //! Each file covers one subject: a thin probe gathers facts within a deadline, and a pure function turns them into checks.
 //! A new check needs a case in its file's tests and a row in `docs/diagnose/doctor.md`. Checks change nothing.
 
+#[path = "../../commands/args/doctor.rs"]
 pub mod args;
 mod bundle;
 mod check;

@@ -5,6 +5,7 @@
 //! refused join leaves neither a configuration file nor a service behind.
 
 mod address;
+#[path = "../../commands/args/setup.rs"]
 pub mod args;
 mod config_files;
 pub mod init;

@@ -16,6 +16,7 @@ mod added_fields;
 mod file;
 pub(crate) mod home;
 mod lookup;
+#[path = "../../machine/kubeconfig.rs"]
 pub(crate) mod member;
 pub(crate) mod merge;
 pub(crate) mod renewal;

@@ -17,6 +17,7 @@ pub(crate) mod overview;
 mod recovery_file;
 pub(crate) mod restore;
 mod runs;
+#[path = "../../../machine/recovery/site.rs"]
 pub(crate) mod site;
 pub(crate) mod withdrawal;
 

@@ -3,6 +3,7 @@
 pub(crate) mod gateway;
 pub(crate) mod gateway_epoch;
 pub(crate) mod hollow;
+#[path = "../../commands/args/hollow.rs"]
 pub(crate) mod hollow_args;
 pub(crate) mod master;
 pub(crate) mod node;

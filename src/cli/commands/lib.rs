@@ -3,19 +3,23 @@
 mod access;
 mod admin;
 mod args;
+#[path = "../machine/daemons/mod.rs"]
 mod daemons;
 mod docs;
 mod error;
 mod flags;
 mod insight;
 mod kubeconfig;
+#[path = "../machine/local/mod.rs"]
 mod local;
 mod logging;
+#[path = "../machine/mod.rs"]
 mod machine;
 mod manual;
 mod output;
 mod progress;
 #[cfg(test)]
+#[path = "../machine/reference/mod.rs"]
 mod reference;
 mod text_file;
 mod user;

@@ -15,8 +15,10 @@ pub(crate) mod net;
 pub(crate) mod notify;
 pub(crate) mod quorum;
 pub(crate) mod rebalance;
+#[path = "../../machine/recovery/rebuild.rs"]
 pub(crate) mod rebuild;
 pub(crate) mod removal;
+#[path = "../../machine/recovery/restore.rs"]
 pub(crate) mod restore;
 pub(crate) mod status;
 pub(crate) mod token;

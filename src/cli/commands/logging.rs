@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn log_filter_lists_every_workspace_crate() {
-        let paths = include_str!("../../Cargo.toml").lines().filter_map(|line| line.split_once(" = { path = \"src/"));
+        let paths = include_str!("../../../Cargo.toml").lines().filter_map(|line| line.split_once(" = { path = \"src/"));
         // The library of `cli` is named `barque`.
         let names: Vec<&str> = paths.map(|(name, _)| if name == "cli" { "barque" } else { name }).collect();
         assert_eq!(BTreeSet::from_iter(OWN_CRATES.split(' ')), BTreeSet::from_iter(names), "update OWN_CRATES");

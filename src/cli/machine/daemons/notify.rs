@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn unit_restart_delay_variable_matches_restart_sec() {
-        let unit = include_str!("../../../config/barque-node.service");
+        let unit = include_str!("../../../../config/barque-node.service");
         let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).expect(key);
         assert_eq!(value("Environment=BARQUE_RESTART_SECONDS="), value("RestartSec="));
         assert_eq!((value("Restart="), value("WatchdogSec=")), ("always", "15"));
