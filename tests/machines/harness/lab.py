@@ -3,13 +3,13 @@
 import hashlib
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from . import second_network, wireguard
 from .cluster import Cluster, join_command
 from .machine import Machine
 from .process import until
+from .runner import Measurement
 from .site import Site, on_each
 
 TRIO = "m1", "m2", "m3"
@@ -23,14 +23,6 @@ SETUP_OUTPUT = "/root/setup-output"
 # With --keep, these files on a machine tell a later run what it need not repeat.
 INSTALLED = "/root/installed-package"
 FORMED = "/root/cluster-formed"
-
-
-@dataclass(frozen=True)
-class Measurement:
-    what: str
-    value: float
-    target: float | None
-    unit: str
 
 
 class Lab:
@@ -100,8 +92,13 @@ class Lab:
             self._used = [used for used in self._used if used is not cluster]
         self._discard(names)
 
-    def clusters_in_use(self) -> list[Cluster]:
-        return list(self._used)
+    def save_logs(self, directory: Path) -> list[str]:
+        (directory / "cluster.txt").write_text("".join(cluster.describe() for cluster in self._used))
+        return self.site.save_logs(directory)
+
+    def close(self) -> None:
+        if not self._keep:
+            self.site.remove()
 
     def begin_case(self) -> None:
         self._discard(DISPOSABLE)

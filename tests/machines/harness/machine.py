@@ -2,14 +2,14 @@
 
 # ruff: noqa: SIM905
 
-import shlex
 import uuid
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from pathlib import Path
 
 from . import images
 from .network import Network
-from .process import DEADLINE, Failure, Result, execute, host, until
+from .process import Failure, Result, host, until
+from .shell import Shell
 
 ENVIRONMENT = ("HOME=/root", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8", "USER=root")
 # Units that only cost time here.
@@ -20,7 +20,7 @@ MASKED = (
 ).split()
 
 
-class Machine(ABC):
+class Machine(Shell):
     readiness_probe = "systemctl is-active docker"
 
     def __init__(self, network: Network, name: str, number: int, directory: Path) -> None:
@@ -47,25 +47,6 @@ class Machine(ABC):
     @abstractmethod
     def _release(self) -> None:
         """Releases what the host still holds for a machine that has stopped."""
-
-    @abstractmethod
-    def command(self, script: str) -> list[str]:
-        """Returns the host command that runs a Bash script on the machine as root."""
-
-    def run(self, script: str, *, stdin: bytes = b"", check: bool = True, timeout: float = DEADLINE) -> Result:
-        """Runs a Bash script as root, with `set -e -o pipefail`."""
-        command = self.command(f"set -e -o pipefail\n{script}")
-        return execute(command, stdin=stdin, check=check, timeout=timeout, label=f"{self.name}$ {script}")
-
-    def out(self, script: str) -> str:
-        return self.run(script).stdout.strip()
-
-    def succeeds(self, script: str) -> bool:
-        return self.run(script, check=False).status == 0
-
-    def write(self, path: str, content: str | bytes, mode: str = "644") -> None:
-        data = content.encode() if isinstance(content, str) else content
-        self.run(f"cat | install -D -m {mode} /dev/stdin {shlex.quote(path)}", stdin=data, timeout=600)
 
     def unit(self, name: str, key: str) -> str:
         """Returns a property of a systemd unit."""

@@ -103,3 +103,18 @@ def until(what: str, poll: Callable[[], T | None], *, timeout: float = DEADLINE,
         if time.monotonic() > end:
             raise Failure(f"timed out after {timeout:.0f} s waiting for {what}; last result: {last}")
         time.sleep(every)
+
+
+def unshare_mounts() -> list[str]:
+    """Returns the prefix that runs a command in a new mount namespace.
+
+    The namespace's copies of other tests' volumes would keep their loop devices busy, so they are detached first.
+    """
+    script = """findmnt --raw --noheadings --output SOURCE,TARGET | while read -r source target; do
+        case "$source $target" in
+            "/dev/loop"*" ${TMPDIR:-/tmp}"/?* | "/dev/mapper/barque-"*) umount --no-mtab --lazy "$target" 2>/dev/null ;;
+        esac
+    done
+    exec "$@"
+    """
+    return ["unshare", "--mount", "sh", "-c", script, "sh"]

@@ -1,8 +1,10 @@
 """A named set of machines on one network. Sets are independent of each other."""
 
 import re
+import shutil
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
 from typing import TypeVar
 
 from . import root
@@ -70,6 +72,19 @@ class Site:
 
         return on_each(map(self.machine, names), boot)
 
+    def save_logs(self, directory: Path) -> list[str]:
+        """Saves the machines' consoles and journals, and returns Barque's last warnings."""
+        excerpt = []
+        for machine in self.machines():
+            if machine.console.exists():
+                shutil.copy(machine.console, directory / f"{machine.name}.console")
+            journal = machine.journal()
+            (directory / f"{machine.name}.journal").write_text(journal)
+            own = [line for line in journal.splitlines() if "barque[" in line]
+            warnings = [line for line in own if "WARN" in line or "ERROR" in line]
+            excerpt += [line[:240] for line in warnings[-2:]]
+        return excerpt
+
     def discard(self, machine: Machine) -> None:
         machine.power_cut()
         host("rm", "-rf", "--one-file-system", machine.directory)
@@ -83,3 +98,10 @@ class Site:
             self.discard(machine)
         self.network.remove()
         host("rm", "-rf", "--one-file-system", self.directory)
+
+
+def remove_abandoned_sites() -> None:
+    """Cleans up after runs that were killed outright."""
+    for path in SITES.glob("run-[0-9]*"):
+        if not Path("/proc", path.name.removeprefix("run-")).exists():
+            Site(path.name).remove()
