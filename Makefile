@@ -102,6 +102,7 @@ phase-scripts:
 		tests/cluster/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
 	$(MYPY)/control_plane tests/control_plane
 	$(MYPY)/machines tests/machines
+	MYPYPATH=tests/machines $(MYPY)/platforms tests/platforms
 	$(MYPY)/stories tests/stories
 	$(MYPY)/login tests/harness/login
 

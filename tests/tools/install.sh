@@ -9,6 +9,7 @@
 #   install.sh test-package  a Docker engine and what makes images of a new Debian
 #   install.sh test-docker  Debian testing's Docker, unpacked, and a log collector
 #   install.sh test-machines  what builds and runs Debian machines
+#   install.sh test-platforms  the same, and what runs programs for other systems
 #   install.sh test-stories  a Docker engine, kubectl and Traefik
 set -euo pipefail
 
@@ -246,6 +247,11 @@ machine_tools() {
   fetch_backup_tools
 }
 
+platform_tools() {
+  machine_tools
+  fetch_clients
+}
+
 story_tools() {
   local package
   for package in busybox-static e2fsprogs iproute2 nftables openssl; do need_package "$package"; done
@@ -264,6 +270,7 @@ case "${1:-}" in
   test-package) start_engine; need_package debootstrap ;;
   test-docker) private_docker_tools ;;
   test-machines) machine_tools ;;
+  test-platforms) platform_tools ;;
   test-stories) story_tools ;;
-  *) say "usage: install.sh lint|nextest|test|test-full|bench|kubernetes|test-package|test-docker|test-machines|test-stories"; exit 2 ;;
+  *) say "usage: install.sh lint|nextest|test|test-full|bench|kubernetes|test-package|test-docker|test-machines|test-platforms|test-stories"; exit 2 ;;
 esac
