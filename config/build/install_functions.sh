@@ -2,6 +2,7 @@
 # Functions that install packages and programs, for config/build/install.sh and tests/tools/install.sh.
 
 CLIENTS=${BARQUE_CLIENTS:-$HOME/.cache/barque/clients}
+BARQUE_TOOLCHAINS=${BARQUE_TOOLCHAINS:-$HOME/.cache/barque/toolchains}
 
 say() { printf 'tools: %s\n' "$*" >&2; }
 
@@ -95,6 +96,15 @@ fetch_program() { # PACKAGE VERSION PROGRAM
   command -v micromamba >/dev/null || { say "$1 comes from conda-forge: install micromamba, then repeat"; return 1; }
   say "fetching $1 $2"
   micromamba create -y -q -p "$folder" -c conda-forge "$1=$2" >&2
+}
+
+# Packages from conda-forge in a directory of their own. They contain its path, so it cannot be renamed once it is complete.
+conda_environment() { # DIRECTORY PACKAGE...
+  [ -e "$1/.complete" ] && return
+  command -v micromamba >/dev/null || { say "$(basename "$1") comes from conda-forge: install micromamba, then repeat"; return 1; }
+  say "fetching $(basename "$1")"
+  rm -rf "$1"
+  micromamba create -y -q -p "$1" -c conda-forge "${@:2}" >&2 && touch "$1/.complete"
 }
 
 # Debian's packages in a folder of the clients' folder: all that FUNCTION downloads, or no folder.

@@ -1,0 +1,84 @@
+#!/usr/bin/env bash
+# Builds a program for a platform that Barque is released for. Installs the toolchain if it is missing.
+#   cross.sh PLATFORM dev|release FILE
+# The platforms of the whole program are linux-amd64 and linux-arm64. Those of the client are client-linux-amd64,
+# client-linux-arm64, client-macos-amd64, client-macos-arm64 and client-windows-amd64.
+set -euo pipefail
+
+CHECKOUT=$(cd "$(dirname "$0")/../.." && pwd)
+# shellcheck source=config/build/install_functions.sh
+. "$CHECKOUT/config/build/install_functions.sh"
+# shellcheck source=config/build/toolchains/rust.sh
+. "$CHECKOUT/config/build/toolchains/rust.sh"
+
+usage() {
+  say "usage: cross.sh linux-ARCH|client-linux-ARCH|client-macos-ARCH|client-windows-amd64 dev|release FILE (ARCH: amd64 or arm64)"
+  exit 2
+}
+
+[ $# -eq 3 ] || usage
+PLATFORM=$1
+PROFILE=$2
+OUT=$(realpath -m "$3")
+BUILD=${BARQUE_BUILD:-$HOME/.cache/barque/build}
+
+case "${PLATFORM#client-}" in
+  linux-amd64) SYSTEM=linux TARGET=x86_64-unknown-linux-gnu ;;
+  linux-arm64) SYSTEM=linux TARGET=aarch64-unknown-linux-gnu ;;
+  macos-amd64) SYSTEM=macos TARGET=x86_64-apple-darwin ;;
+  macos-arm64) SYSTEM=macos TARGET=aarch64-apple-darwin ;;
+  windows-amd64) SYSTEM=windows TARGET=x86_64-pc-windows-gnu ;;
+  *) usage ;;
+esac
+case "$PLATFORM" in
+  linux-*) PROGRAM=barque ;;
+  client-*) PROGRAM=barque-client ;;
+  *) usage ;;
+esac
+case "$PROFILE" in
+  dev) BUILT=$BUILD/target/$TARGET/debug/$PROGRAM ;;
+  release) BUILT=$BUILD/target/$TARGET/release/$PROGRAM ;;
+  *) usage ;;
+esac
+if [ "$SYSTEM" = windows ]; then BUILT+=.exe; fi
+
+# Cargo chooses the features of dependencies by the packages that are named. With both named, the two Linux programs share
+# every compiled crate.
+PACKAGES=(--package client_program)
+if [ "$SYSTEM" = linux ]; then PACKAGES+=(--package barque); fi
+[ -d "$CHECKOUT/src/cli/client_program" ] || PACKAGES=(--package barque) # TEMPORARY
+
+# Panic messages and assertions name source files. Of several prefixes that match, the compilers use the last.
+hide_build_paths() {
+  local variable=CFLAGS_${TARGET//-/_}
+  local flags=${!variable:-}
+  local mapping
+  local mappings=(
+    "$(rustc --print sysroot)=/rust" "${CARGO_HOME:-$HOME/.cargo}=/cargo" "$BARQUE_TOOLCHAINS=/toolchains" "$BUILD=/build"
+  )
+  for mapping in "${mappings[@]}"; do
+    if [[ $mapping == *[[:space:]]* ]]; then
+      say "failed to pass ${mapping%=*} to the C compiler: use a directory whose path has no space"
+      exit 1
+    fi
+    add_rust_flags "--remap-path-prefix=$mapping"
+    flags+=" -ffile-prefix-map=$mapping"
+  done
+  export "$variable=$flags"
+}
+
+# Settings for this machine, such as -Ctarget-cpu=native, must not reach a program for other machines.
+unset CARGO_ENCODED_RUSTFLAGS RUSTFLAGS CFLAGS CXXFLAGS
+
+use_rust "$TARGET"
+# shellcheck source=/dev/null
+. "$CHECKOUT/config/build/toolchains/$SYSTEM.sh"
+use_toolchain "$TARGET"
+hide_build_paths
+if [ "$PROGRAM" = barque ]; then "$CHECKOUT/config/build/rocksdb.sh" build "$LINUX_TOOLS"; fi
+
+mkdir -p "$(dirname "$OUT")"
+# The copy is made under the lock of the build tree, so no other checkout replaces the program first.
+# shellcheck disable=SC2016 # the inner shell expands them
+BUILT=$BUILT OUT=$OUT "$CHECKOUT/config/build/in_build_tree.sh" sh -ec '"$@"; cp "$BUILT" "$OUT.part"; mv "$OUT.part" "$OUT"' sh \
+  cargo build --locked --profile "$PROFILE" --target "$TARGET" "${PACKAGES[@]}" --bin "$PROGRAM"
