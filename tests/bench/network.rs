@@ -14,8 +14,8 @@ use std::path::PathBuf;
 
 use harness::figures::Samples;
 use harness::{Error, World, world};
+use network_model::view::View;
 use nix::unistd::Uid;
-use router::View;
 use router::kernel::{Encryption, Router};
 use router::rules::Planner;
 

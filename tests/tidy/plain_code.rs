@@ -5,11 +5,12 @@
 use crate::{all_sources, read, shown};
 
 /// The files whose paths begin like this have neither idiom.
-const PLAIN: [&str; 25] = [
+const PLAIN: [&str; 30] = [
     "src/model/access_model/",
     "src/model/backup_model/",
     "src/model/image_model/",
     "src/model/messages/",
+    "src/model/notification_model/",
     "src/model/oidc/",
     "src/model/replica_model/",
     "src/model/rollout_model/",

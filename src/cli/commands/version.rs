@@ -34,8 +34,8 @@ impl Version {
         Self {
             release: RELEASE,
             commit: COMMIT.get().copied().flatten(),
-            kubernetes: master::kubernetes_version(),
-            data_format: master::DATA_FORMAT,
+            kubernetes: versions::KUBERNETES,
+            data_format: versions::DATA_FORMAT,
         }
     }
 

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use client::Address;
-use configuration::{NodeFile, RuntimeChoice};
+use config_model::RuntimeChoice;
+use configuration::NodeFile;
 use identity::{CaBundle, Credential};
 use master::config::MasterFile;
 use node::agent_folder;

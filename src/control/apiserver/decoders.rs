@@ -2,11 +2,10 @@
 
 use http::{HeaderMap, Method, Uri};
 use objects::lifecycle::DeleteOptions;
-use objects::{Status, kind};
+use objects::{Status, kind, yaml};
 use serde_json::Value;
 
 use crate::http::query::Query;
-use crate::http::yaml;
 use crate::outbound::aggregation::request_info::RequestInfo;
 use crate::route::{self, Route, split_proxied};
 use crate::verbs::selection::Selection;

@@ -32,9 +32,7 @@ mod verbs;
 mod scenarios;
 
 pub use crate::http::reply::Body;
-pub use crate::http::yaml::{documents as yaml_documents, strict_documents as strict_yaml_documents};
 pub use cluster::{Cluster, ClusterChange, Readiness, StatusRequest, StoreRequest};
-pub use describe::version::api_level;
 pub use insight::{Allows, InsightRequest, Permission, Sandbox, Sandboxes, Topic};
 pub use options::Options;
 pub use outbound::agent::ask as ask_agent;

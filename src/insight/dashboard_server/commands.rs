@@ -12,7 +12,7 @@ use dashboard::raft::Group;
 use explain::ObjectRef;
 use explain::undelete::{self, Restoration};
 use futures::future::BoxFuture;
-use plan::Plan;
+use plan_model::Plan;
 
 use crate::Error;
 
@@ -30,7 +30,7 @@ pub trait Commands: Sync {
     fn raft_group<'a>(&self, client: &'a Client) -> BoxFuture<'a, Result<Group, client::Error>>;
 
     /// As `barque plan`.
-    fn plan<'a>(&self, client: &'a Client, request: &'a plan::Request) -> Outcome<'a, Plan<String>>;
+    fn plan<'a>(&self, client: &'a Client, request: &'a plan_model::Request) -> Outcome<'a, Plan<String>>;
 
     /// As `barque drain`. Returns a sentence for each pod that could not move, and was evicted instead.
     fn drain<'a>(&self, client: &'a Client, node: &'a str) -> Outcome<'a, Vec<String>>;

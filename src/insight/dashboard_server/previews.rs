@@ -6,7 +6,7 @@ use dashboard::{Action, Operation, Preview};
 use explain::ObjectRef;
 use explain::text::{counted, names};
 use explain::undelete::Restoration;
-use plan::{DrainedWorkload, Effect, Plan};
+use plan_model::{DrainedWorkload, Effect, Plan};
 
 use crate::user::User;
 use crate::{Error, actions};
@@ -15,7 +15,7 @@ use crate::{Error, actions};
 pub async fn of(user: &User, action: &Action) -> Result<Preview, Error> {
     match action.operation {
         Operation::Drain => {
-            let request = plan::Request::Drain { node: action.target.name.clone() };
+            let request = plan_model::Request::Drain { node: action.target.name.clone() };
             // A node may have to be emptied even while no master can simulate that.
             let unplanned = |error: Error| Preview {
                 summary: format!("Failed to plan the drain: {error}"),
@@ -35,7 +35,7 @@ fn of_drain(plan: Plan<String>) -> Preview {
     let drain = plan.drain.clone();
     let preview = of_plan(plan, "Drain despite these problems");
     // Masters up to release 0.4.0 only say which pods start and stop.
-    let Some(drain) = drain else { return Preview { warnings: vec![plan::NO_MOVES.to_owned()], ..preview } };
+    let Some(drain) = drain else { return Preview { warnings: vec![plan_model::NO_MOVES.to_owned()], ..preview } };
 
     let row = |one: &DrainedWorkload| [one.workload.to_string(), one.heading(&drain.node), one.reason.clone()];
     let has_outage = drain.workloads.iter().any(|one| one.effect == Effect::Down);

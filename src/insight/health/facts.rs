@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-pub use consensus::{Damage, Stage};
 use explain::ObjectRef;
 use jiff::Timestamp;
 use objects::records::api_names::ApiName;
 use serde::{Deserialize, Serialize};
+use state::damage::Damage;
 
 use crate::capacity::{self, describe_capacity};
 

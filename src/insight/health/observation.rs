@@ -5,8 +5,9 @@ use explain::outages::WorkloadFacts;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
+use state::damage::Damage;
 
-use crate::facts::{Damage, Facts, MemberFacts, Validity};
+use crate::facts::{Facts, MemberFacts, Validity};
 use crate::survey::{self, Survey};
 
 /// A master that has lacked an entry for more seconds is stuck: no sync takes that long.

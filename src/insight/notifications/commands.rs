@@ -5,17 +5,17 @@ use std::sync::Arc;
 use backup_model::Withdrawal;
 use consensus::Leadership;
 use futures::future::BoxFuture;
+use notification_model::{Channel, Overview, Request};
 use objects::Status;
 use state::{Change, Origin, State};
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::api::{self, Channel, Overview, Request};
 use crate::records::{self, Settings};
 use crate::{Notifier, delivery};
 
 impl Notifier {
-    /// Answers the body of an administrator's request to [`api::PATH`].
+    /// Answers the body of an administrator's request to [`notification_model::PATH`].
     ///
     /// # Errors
     /// 400 for an invalid request, 409 if the cluster is not ready for it, 424 if a receiver fails, and 503 if this master
@@ -46,7 +46,8 @@ impl Notifier {
             ));
         }
         if let Some(name) = &channel.name {
-            api::parse_name(name).map_err(|rule| Status::bad_request(format!("invalid name: {rule}")))?;
+            notification_model::parse_name(name)
+                .map_err(|rule| Status::bad_request(format!("invalid name: {rule}")))?;
         }
         let settings = Settings::new(channel, &self.cluster, &self.seal)?;
         let is_rehearsal = registry::backups::withdrawal(state) == Some(Withdrawal::Rehearsal);

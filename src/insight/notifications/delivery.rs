@@ -8,11 +8,11 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{Method, Response, request};
 use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::{SignedDuration, Timestamp};
+use notification_model::{Channel, Format, SecretUrl};
 
-use crate::api::{Channel, Format};
+use crate::Environment;
 use crate::format::Message;
 use crate::schedule::Failure;
-use crate::{Environment, SecretUrl};
 
 /// ntfy's header for a message's priority, and its value for a long vibration.
 const NTFY_PRIORITY: (&str, &str) = ("x-priority", "4");

@@ -14,7 +14,6 @@
 //! The receivers share no escaping, so dangerous characters are visibly replaced. The heartbeat belongs to the cluster id
 //! that set it, because a copy would hide the original's death.
 
-pub mod api;
 mod commands;
 mod delivery;
 mod environment;
@@ -23,11 +22,9 @@ mod notifier;
 mod outage;
 mod records;
 mod schedule;
-mod secret_url;
 mod sender;
 
 pub use environment::{Environment, RunningMaster};
 pub use notifier::Notifier;
 pub use records::{resealed_settings, settings_key};
-pub use secret_url::SecretUrl;
 pub use sender::run;

@@ -7,10 +7,10 @@ use backup_model::Withdrawal;
 use health::facts::NotificationFacts;
 use identity::epoch::founded_as;
 use identity::{Epoch, Seal};
+use notification_model::{Channel, Heartbeat};
 use state::{Revision, State};
 use store::Store;
 
-use crate::api::{Channel, Heartbeat};
 use crate::format::Message;
 use crate::outage::OutageFile;
 use crate::records::{self, Settings};

@@ -6,13 +6,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use identity::Seal;
+use notification_model::{Channel, Format};
 use objects::{Key, Kind, Object, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use state::State;
 
-use crate::api::{Channel, Format};
 use crate::schedule::Ledger;
 
 /// A group without a dot cannot be that of a custom resource.

@@ -7,17 +7,13 @@ mod creators;
 mod drain;
 mod nodes;
 mod outcome;
-mod plan;
 mod stand_ins;
 mod warnings;
 mod world;
 
 use objects::Status;
+use plan_model::{Plan, Request};
 
-pub use drain::{Drain, DrainedWorkload, Effect, NO_MOVES, leaves_first};
-pub use plan::{
-    Action, Apply, Dependency, File, Group, NodeChange, ObjectChange, PATH, Plan, Request, Shortfall, Tool, Verb,
-};
 pub use world::Basis;
 use world::World;
 

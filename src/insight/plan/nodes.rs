@@ -4,10 +4,10 @@ use explain::images::Absence;
 use explain::text::{counted, names};
 use explain::{Inspector, resolve};
 use objects::{Key, Status};
+use plan_model::Plan;
 use state::{State, Stored, Term};
 
 use crate::agents::place;
-use crate::plan::Plan;
 use crate::world::{Unrestricted, World};
 
 /// The times after a loss at which the cluster is looked at: past the short default toleration, and past the long one.

@@ -11,12 +11,11 @@ use explain::{Cause, Finding, Inspector, ObjectRef, Placement, Question};
 use jiff::SignedDuration;
 use objects::{Key, Status};
 use placement::verdict::Verdicts;
+use plan_model::{Action, Drain, Group, NodeChange, Plan, Request, Shortfall};
 use scheduler::Judge;
 use state::{State, Stored};
 
 use crate::agents::{is_up, place};
-use crate::drain::Drain;
-use crate::plan::{Action, Group, NodeChange, Plan, Request, Shortfall};
 use crate::warnings;
 use crate::world::World;
 

@@ -8,10 +8,10 @@ use explain::summaries::Workload;
 use explain::{Cause, Finding, ObjectRef};
 use k8s_openapi::api::core::v1::Service;
 use objects::kind;
+use plan_model::{Action, Plan, Tool};
 use state::State;
 
 use crate::creators::{is_part_of, selector_is_misspelt};
-use crate::plan::{Action, Plan, Tool};
 
 /// Moves findings to the warnings, and drops those that a dependency explains. `state` is the result of the change.
 pub(crate) fn separate(state: &State, plan: &mut Plan) {

@@ -34,6 +34,7 @@ pub mod quantity;
 pub mod re2;
 pub mod records;
 pub mod references;
+pub mod runtime_handlers;
 pub mod schedule;
 pub mod sealing;
 pub mod selector;
@@ -44,6 +45,7 @@ pub mod time;
 pub mod typed;
 pub mod validation;
 mod values;
+pub mod yaml;
 
 pub use custom::CustomKind;
 pub use error::Error;

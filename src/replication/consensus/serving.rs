@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::{Consensus, MemberStatus, Stage};
+use state::damage::Stage;
+
+use crate::{Consensus, MemberStatus};
 
 impl Consensus {
     /// Whether this master has founded the cluster, or has applied the log up to its own join.

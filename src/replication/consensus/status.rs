@@ -4,9 +4,9 @@ use std::sync::PoisonError;
 
 use openraft::rt::WatchReceiver;
 use serde::Serialize;
+use state::damage::Damage;
 
 use crate::consensus::Inner;
-use crate::integrity::Damage;
 use crate::leadership::Leadership;
 
 /// Role of a master in Raft.

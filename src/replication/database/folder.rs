@@ -5,10 +5,10 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use versions::DATA_FORMAT;
+
 use crate::error::Error;
 
-/// Format of the data folder. Raised when an older release could not read the new one.
-pub const FORMAT: u32 = 1;
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
 pub(crate) const DATABASE_FOLDER: &str = "db";
 pub(crate) const SNAPSHOT_FOLDER: &str = "snapshots";
@@ -40,11 +40,11 @@ pub(crate) fn check_format(dir: &Path) -> Result<(), Error> {
         if has_database || was_opened(dir) {
             return Err(Error::damaged(&file, "it is missing or empty, but the database was in use"));
         }
-        return replace(dir, FORMAT_FILE, format!("{FORMAT}\n").as_bytes());
+        return replace(dir, FORMAT_FILE, format!("{DATA_FORMAT}\n").as_bytes());
     }
     match String::from_utf8_lossy(&bytes).trim().parse::<u32>() {
-        Ok(FORMAT) => Ok(()),
-        Ok(found) if found > FORMAT => Err(Error::Format { file, found: found.to_string(), known: FORMAT }),
+        Ok(DATA_FORMAT) => Ok(()),
+        Ok(found) if found > DATA_FORMAT => Err(Error::Format { file, found: found.to_string(), known: DATA_FORMAT }),
         _ => Err(Error::damaged(&file, "it contains no format version")),
     }
 }

@@ -30,7 +30,6 @@ pub use batch::{Batch, Durability, Table};
 pub use closed::Closed;
 pub use corruption::Corruption;
 pub use error::Error;
-pub use folder::FORMAT;
 pub use owner::Owner;
 pub use paced::PacedFile;
 pub use rocks::copy::copy;

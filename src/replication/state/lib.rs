@@ -5,6 +5,7 @@
 
 pub mod command;
 mod consumers;
+pub mod damage;
 mod digest;
 pub mod error;
 mod event;

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use base::files::DiskError;
+use client::Invitation;
 use serde::Serialize;
 
-use crate::{Error, Invitation};
+use crate::Error;
 
 /// Reads a YAML file.
 pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! The configuration of nodes, and what masters share with them: files, checks of values, and the join token.
+//! The configuration of nodes, and what masters share with them: files, and checks of values.
 //!
 //! The doc comments of the files' keys are the text of `docs/reference/configuration.md`. Not here: the master's file
 //! (`master::config`), flags and environment variables (`cli`).
@@ -6,16 +6,12 @@
 mod error;
 mod files;
 pub mod first_start;
-mod join_token;
-mod log_file;
 mod node_file;
 mod pressure_file;
 
 pub use error::Error;
 pub use files::{read, read_token, write};
-pub use join_token::Invitation;
-pub use log_file::LogFile;
 pub use node_file::{
-    DeviceFile, FailoverFile, NodeFile, PodNetwork, ReplicasFile, ReservedFile, RuntimeChoice, ShutdownFile,
+    DeviceFile, FailoverFile, NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile, backend,
 };
 pub use pressure_file::{AmountFile, EvictionFile, ImageCleanupFile};

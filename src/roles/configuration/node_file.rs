@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::ValueEnum;
+use config_model::{LogFile, RuntimeChoice};
 use serde::{Deserialize, Serialize};
 
-use crate::{EvictionFile, ImageCleanupFile, LogFile};
+use crate::{EvictionFile, ImageCleanupFile};
 
 /// Where the manifests of CSI drivers look for a node's agent.
 const KUBELET_DIR: &str = "/var/lib/kubelet";
@@ -191,26 +191,12 @@ pub enum PodNetwork {
     Bridge,
 }
 
-/// The container runtime.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum RuntimeChoice {
-    /// Docker if it is reachable, otherwise simulated
-    Auto,
-    /// Docker
-    Docker,
-    /// Simulated: no containers are run
-    Sim,
-}
-
-impl RuntimeChoice {
-    /// The choice as the runtime crate names it.
-    pub fn backend(self) -> runtime::Backend {
-        match self {
-            Self::Auto => runtime::Backend::Auto,
-            Self::Docker => runtime::Backend::Docker,
-            Self::Sim => runtime::Backend::Sim,
-        }
+/// The backend of the crate `runtime` that a choice stands for.
+pub fn backend(choice: RuntimeChoice) -> runtime::Backend {
+    match choice {
+        RuntimeChoice::Auto => runtime::Backend::Auto,
+        RuntimeChoice::Docker => runtime::Backend::Docker,
+        RuntimeChoice::Sim => runtime::Backend::Sim,
     }
 }
 

@@ -56,13 +56,11 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 pub use api_address::check_new_api_address;
-pub use apiserver::api_level as kubernetes_version;
-pub use apiserver::{audit, yaml_documents};
+pub use apiserver::audit;
 pub use bootstrap::{enroll, is_joining};
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::backup as consensus_backup;
 pub use consensus::{Member, Timers};
-pub use database::FORMAT as DATA_FORMAT;
 pub use error::Error;
 pub use folder::check_unused;
 pub use join::precheck::{NameHolder, Precheck, PrecheckRequest};
@@ -70,10 +68,6 @@ pub use objects::allocation::Network;
 pub use rebuild::{RebuildRequest, Rebuilt, rebuild};
 pub use record::Record;
 pub use restore::{restore, restore_site};
-pub use state::level::{
-    CHECKED_RESTORES as CHECKED_RESTORES_LEVEL, DIGESTS as REPAIR_LEVEL, MOVES as MOVES_LEVEL,
-    NETWORK_POLICIES as NETWORK_POLICIES_LEVEL, known as known_level,
-};
 pub use web::Pages as DashboardPages;
 
 /// Longest transfer of leadership when a leader stops; beyond it an election is quicker.

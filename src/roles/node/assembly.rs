@@ -144,7 +144,7 @@ fn trust(data: &Path, record: &Record) -> Result<agent::Trust, Error> {
 
 pub(crate) async fn open_runtime(settings: &Settings, record: &Record) -> Result<Arc<dyn runtime::Runtime>, Error> {
     let options = runtime::Options {
-        backend: settings.runtime.backend(),
+        backend: configuration::backend(settings.runtime),
         scope: runtime::Scope::new(&record.cluster, &record.name)?,
         docker_host: None,
         sim_folder: sim_folder(&settings.dir),

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use base::files::DiskError;
-use configuration::{Invitation, NodeFile, PodNetwork, ReplicasFile, ReservedFile, RuntimeChoice, ShutdownFile};
+use client::Invitation;
+use config_model::RuntimeChoice;
+use configuration::{NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile};
 use identity::{JoinToken, node_labels};
 use ipnet::IpNet;
 use objects::quantity::Quantity;

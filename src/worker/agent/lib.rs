@@ -64,7 +64,6 @@ pub use pod_network::NetworkOptions;
 pub use pressure::{Amount, EvictionOptions, Signal};
 pub use reservation::budget::Reserved;
 pub use run::run;
-pub use runtime_class::DEFAULT_HANDLER_PODS;
 pub use shared_limits::SharedLimits;
 pub use shutdown::state::{MachineStop, ShutdownOptions};
 pub use volumes::{MemoryFolders, ReplicaOptions};

@@ -15,10 +15,6 @@ use pods::view;
 
 use crate::context::Context;
 
-/// The annotation of a Node with the pods that name a RuntimeClass and run under the engine's default handler: a JSON
-/// object with that handler's name for each pod's uid.
-pub const DEFAULT_HANDLER_PODS: &str = "barque.io/default-handler-pods";
-
 /// How long the masters may take to answer.
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -104,7 +100,7 @@ async fn read_handlers(context: &Context) -> Result<Vec<String>, String> {
     Ok(handlers)
 }
 
-/// The value of [`DEFAULT_HANDLER_PODS`]; `None` without such pods.
+/// The value of [`objects::runtime_handlers::DEFAULT_HANDLER_PODS`]; `None` without such pods.
 pub(crate) fn default_handler_pods(context: &Context) -> Option<String> {
     if context.options.hollow {
         return None;

@@ -9,17 +9,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use ipnet::Ipv4Net;
-use router::policy::Dropped;
+use network_model::findings::{
+    Dropped, EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings, WayQuery,
+};
+use network_model::view::{Port, Protocol, Service, View};
 use router::rules::{Own, Reach, endpoints, ipv6_endpoints};
-use router::{Port, Protocol, Service, View};
 use runtime::Sandbox;
 use tokio::time::timeout;
 
 use crate::collisions::{self, Collisions};
 use crate::context::Context;
-use crate::findings::{
-    EndpointFindings, NodeFindings, PodLink, PortFindings, Probe, RouterFindings, WayFindings, WayQuery,
-};
 use crate::taken::Taken;
 use crate::{API_PORT, DNS_PORT, Mode, Routed, echo, masters, probe, v4};
 
@@ -256,7 +255,7 @@ mod tests {
     use super::*;
     use crate::ClusterRanges;
     use crate::settings::Settings;
-    use router::{Node, Slice};
+    use network_model::view::{Node, Slice};
     use serde_json::json;
     use std::collections::BTreeMap;
     use std::sync::Arc;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use network_model::findings::Warning;
 use pods::dns;
 use router::kernel::{Neighbours, Router};
 
 use crate::context::Context;
-use crate::findings::Warning;
 use crate::settings::{ClusterRanges, Settings};
 use crate::upstream;
 

@@ -13,7 +13,7 @@ use client::endpoints::Condition;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use router::View;
+use network_model::view::View;
 use router::rules::pods_of;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
@@ -94,7 +94,8 @@ fn suspects(view: &View, own: &str, is_current: bool, dead: &BTreeSet<String>) -
     all.retain(|(name, _)| {
         // In a partition all nodes are marked, and to probe them all would cost each node as much as the cluster is large.
         let is_named = view.nodes.get(own).is_some_and(|node| node.probes.names(name));
-        let is_lost = |node: &router::Node| node.probes.is_cut_off() || is_named && node.probes.fault.is_some();
+        let is_lost =
+            |node: &network_model::view::Node| node.probes.is_cut_off() || is_named && node.probes.fault.is_some();
         let is_healthy = view.nodes.get(name).is_some_and(|node| node.ready && !is_lost(node));
         !is_healthy || serving.contains(name.as_str()) || dead.contains(name)
     });
@@ -117,7 +118,7 @@ async fn ask(permits: Arc<Semaphore>, routed: Arc<Routed>, node: String, router:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use router::{Node, Slice};
+    use network_model::view::{Node, Slice};
     use serde_json::json;
 
     #[test]

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use router::{Endpoint, SlicePort, View};
+use network_model::view::{Endpoint, SlicePort, View};
 use runtime::PodRef;
 use tokio::net::UdpSocket;
 use tokio::sync::OnceCell;
@@ -235,7 +235,7 @@ async fn ask(socket: &UdpSocket, routers: BTreeSet<Ipv4Addr>, revision: u64) -> 
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use router::{Node, Slice};
+    use network_model::view::{Node, Slice};
     use serde_json::{Value, json};
 
     fn view(slices: &[(&str, u64, Value)]) -> View {

@@ -4,9 +4,9 @@
 //! busy, and a forged sender gets no more than was sent. Only addresses of pods and routers are answered. An answer
 //! also contains the revision of the EndpointSlices that the node's rules follow.
 
-use crate::findings::{PeerFindings, Probe};
 use crate::{Routed, probe};
 use base::Backoff;
+use network_model::findings::{PeerFindings, Probe};
 use nix::sys::socket::{getsockopt, sockopt};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use network_model::pod_encryption::follow::{self, Peer};
 use network_model::pod_encryption::{PORT, Phase, Report, Switch};
-use router::View;
+use network_model::view::View;
 use router::encryption::{PeerKey, PublicKey};
 use router::kernel::{Encryption, EncryptionStatus, KeyPair, Router, Unreached};
 use serde::{Deserialize, Serialize};
@@ -224,7 +224,7 @@ pub(crate) fn unsaved(report: Report, saved: Progress, error: &str) -> Report {
 mod tests {
     use super::*;
     use network_model::pod_encryption::{Member, Role};
-    use router::Node;
+    use network_model::view::Node;
     use std::sync::Arc;
 
     const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";

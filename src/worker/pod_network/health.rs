@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use http::StatusCode;
 use jiff::Timestamp;
+use network_model::view::View;
 use objects::time;
-use router::View;
 use serde_json::json;
 
 /// Tells a load balancer how many endpoints a node has, for those that weigh nodes by it.
@@ -144,7 +144,7 @@ fn is_cut_off(view: &View, node: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use router::{Node, Service, Slice};
+    use network_model::view::{Node, Service, Slice};
     use serde_json::Value;
     use std::sync::Arc;
 

@@ -20,7 +20,6 @@ mod dead_nodes;
 mod drain;
 mod echo;
 mod encryption;
-mod findings;
 mod health;
 mod health_ports;
 mod listeners;
@@ -48,12 +47,7 @@ mod withdrawals;
 pub use announcements::{Annotations, Announcements, announce_addresses};
 pub use check::{check, recent_drops, way};
 pub use context::{Context, NetworkOptions, NodePods};
-pub use findings::{
-    EndpointFindings, NodeFindings, PeerFindings, PodLink, PortFindings, Probe, RouterFindings, Warning, WayFindings,
-    WayQuery,
-};
 pub use health_ports::serve_health;
-pub use machine_ports::UNPUBLISHED_ADDRESSES;
 pub use maintain::maintain;
 pub use router_probes::RouterProbes;
 pub use settings::{ClusterRanges, Ipv6Ranges};
@@ -68,10 +62,10 @@ use base::metrics::Exposition;
 use ipnet::{IpNet, Ipv4Net};
 use network_model::pod_encryption;
 use network_model::pod_encryption::{Report, Switch};
+use network_model::view::{Protocol, View};
 use pods::dns;
 use pods::observed::RuntimeSnapshot;
 use router::kernel::Router;
-use router::{Protocol, View};
 use runtime::{PortMapping, SandboxSpec};
 use tokio::sync::watch;
 

@@ -6,9 +6,9 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use router::Protocol;
+use network_model::ports_in_use::Socket;
+use network_model::view::Protocol;
 use router::kernel::socket_table;
-use router::ports_in_use::Socket;
 
 /// The state of a TCP socket that accepts connections.
 const LISTEN: &str = "0A";
@@ -117,7 +117,7 @@ mod tests {
         let table = " ENDPT SOCK STY SST HBKT LPORT UID INODE LADDRS\n\
             0 0 2 10 9 2905 0 4711 0.0.0.0 \n\
             0 0 0 10 7 3868 0 4712 192.0.2.1 fd00:0000:0000:0000:0000:0000:0000:0007 \n";
-        let found = router::ports_in_use::encode(&sctp_endpoints(table)).unwrap();
+        let found = network_model::ports_in_use::encode(&sctp_endpoints(table)).unwrap();
         assert_eq!(found, "0.0.0.0:2905/sctp,192.0.2.1:3868/sctp,[fd00::7]:3868/sctp");
     }
 

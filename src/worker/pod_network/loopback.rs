@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use base::Stopping;
 use client::Address;
-use router::Protocol;
+use network_model::view::Protocol;
 use router::rules::HostPort;
 
 use crate::relays::{Relays, Targets};

@@ -5,16 +5,14 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
+use network_model::ports_in_use::{self, Socket, UNPUBLISHED_ADDRESSES};
+use network_model::view::{Protocol, View};
 use router::announce::{LocalAddress, local_addresses};
-use router::ports_in_use::{self, Socket};
 use router::rules::{Floating, Own, port_conflicts};
-use router::{Protocol, View};
 
 use crate::{Annotations, listeners, taken};
 
-/// The annotation of a Node without `portAddresses` that lists its machine's other addresses, for `barque upgrade check`.
-pub const UNPUBLISHED_ADDRESSES: &str = "network.barque/unpublished-addresses";
-/// The most addresses in that annotation.
+/// The most addresses in the annotation [`UNPUBLISHED_ADDRESSES`].
 const UNPUBLISHED_MAX: usize = 8;
 
 /// The machine at one moment.
@@ -102,7 +100,7 @@ impl MachinePorts {
 pub(crate) mod tests {
     use std::sync::Arc;
 
-    use router::{Node, Service, Slice};
+    use network_model::view::{Node, Service, Slice};
     use serde_json::json;
 
     use super::*;

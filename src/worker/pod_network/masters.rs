@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use base::resolve::{HostResolver, TTL};
 use client::Endpoints;
-use router::{Endpoint, View};
+use network_model::view::{Endpoint, View};
 use tokio::sync::watch;
 
 /// The Service that leads to the masters on purpose.
@@ -67,7 +67,7 @@ fn without(mut view: View, masters: &BTreeSet<IpAddr>) -> View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use router::{Node, Slice};
+    use network_model::view::{Node, Slice};
     use serde_json::{Value, json};
     use std::collections::BTreeMap;
 

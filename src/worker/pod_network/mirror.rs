@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Client, ListWatch, Reflector, RevisionFloor};
-use router::{Node, Service, Slice, View};
+use network_model::view::{Node, Service, Slice, View};
 use serde_json::Value;
 use tokio::sync::watch;
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::metrics::{Exposition, Histogram, Labels};
+use network_model::view::View;
 use pods::dns::CLUSTER_DOMAIN;
-use router::View;
 use router::dns::Counters;
 use tokio::time::Instant;
 
@@ -112,7 +112,7 @@ impl Numbers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use router::Node;
+    use network_model::view::Node;
     use serde_json::json;
     use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, OnceLock};
 
-use router::View;
+use network_model::view::View;
 use router::kernel::Connection;
 
 use crate::context::Context;

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::{fs, io};
 
 use base::blocking;
+use network_model::view::{Protocol, View};
 use router::rules::PodPort;
-use router::{Protocol, View};
 
 use crate::context::Context;
 use crate::listeners;
@@ -112,7 +112,7 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::sync::Arc;
 
-    use router::{Service, Slice};
+    use network_model::view::{Service, Slice};
     use serde_json::json;
 
     use super::*;

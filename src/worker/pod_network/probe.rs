@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use identity::handshake;
+use network_model::findings::Probe;
 use router::kernel::{Router, connect_from};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
-
-use crate::findings::Probe;
 
 /// How long an answer may take, and how often a question is repeated: a single packet may be lost.
 const ANSWER_DEADLINE: Duration = Duration::from_millis(500);

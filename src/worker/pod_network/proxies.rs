@@ -13,9 +13,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::StreamExt;
+use network_model::view::{Protocol, Service, SlicePort, View};
 use router::kernel::{Connection, Error};
 use router::rules::Own;
-use router::{Protocol, Service, SlicePort, View};
 use tokio::time::Instant;
 
 use crate::{Routed, origins, v4};
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
     use crate::ClusterRanges;
     use crate::settings::Settings;
-    use router::{Node, Port, Slice};
+    use network_model::view::{Node, Port, Slice};
     use serde_json::json;
     use std::net::SocketAddrV4;
     use std::sync::Arc;

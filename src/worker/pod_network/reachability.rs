@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use network_model::reachability::{ANNOTATION, Peers, Prober, ROUND, Report};
-use router::View;
+use network_model::view::View;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, timeout};
 

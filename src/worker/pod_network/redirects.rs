@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 
-use router::Protocol;
-use router::ports_in_use::Socket;
+use network_model::ports_in_use::Socket;
+use network_model::view::Protocol;
 use router::rules::HostPort;
 
 use crate::relays::Targets;

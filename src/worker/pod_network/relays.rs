@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use base::{Shutdown, Stopping};
 use ipnet::Ipv4Net;
-use router::Protocol;
+use network_model::ports_in_use::Socket;
+use network_model::view::Protocol;
 use router::kernel::Router;
-use router::ports_in_use::Socket;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};

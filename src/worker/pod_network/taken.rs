@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use messages::ports_in_use::{PORT_IN_USE, PortTakenOnNode};
+use network_model::findings::Warning;
+use network_model::ports_in_use::Socket;
+use network_model::view::{Protocol, Service, View};
 use pods::events::{AgentEvent, Involved};
-use router::ports_in_use::Socket;
 use router::rules::{HostPort, Own, PodPort, port_conflicts};
-use router::{Protocol, Service, View};
 use tokio::sync::watch;
 
 use crate::context::Context;
-use crate::findings::Warning;
 use crate::loopback;
 use crate::notices::report;
 
@@ -169,7 +169,7 @@ pub(crate) fn is_endpoint(view: &View, service: &Service, own: &Own, port: u16) 
 mod tests {
     use super::*;
     use crate::machine_ports::tests::{ip, own as node};
-    use router::Slice;
+    use network_model::view::Slice;
     use serde_json::json;
 
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);

@@ -6,15 +6,15 @@
 //! only user of netlink, `ip` and `nft`.
 //!
 //! Not here: who has which address range (masters decide), and when a pod starts (the agent does).
+//!
+//! [`View`]: network_model::view::View
 
 pub mod announce;
 pub mod dns;
 pub mod encryption;
 mod ipv6;
 pub mod kernel;
-mod model;
 pub mod policy;
 pub mod rules;
 
 pub use ipv6::{Ipv6, beside};
-pub use model::{Endpoint, Node, Port, Protocol, Service, Slice, SlicePort, View, ports_in_use};

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 pub use harness::network::inside as enter;
 use harness::{Error, World};
+use network_model::view::{Endpoint, Port, Protocol, Service, Slice, SlicePort, View};
 use router::kernel::{Peer, Setup};
 use router::rules::Own;
-use router::{Endpoint, Port, Protocol, Service, Slice, SlicePort, View};
 
 /// The port of all Services, and that of their endpoints.
 pub const PORT: u16 = 80;

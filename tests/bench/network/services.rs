@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use harness::Error;
 use harness::figures::{Samples, table};
+use network_model::view::View;
+use router::kernel;
 use router::kernel::Router;
 use router::rules::{Own, Planner};
-use router::{View, kernel};
 
 use super::place::{self, POD_PORT, PORT, enter, feed, run};
 use super::{Places, SERVERS, cell, iptables};

@@ -62,7 +62,7 @@ async fn readmit(user: String, options: &AdministratorOptions) -> Result<(), Err
 /// Reads a YAML file that holds exactly one document.
 fn read_configuration(path: &Path) -> Result<Value, Error> {
     let invalid = |reason| Error::Parse { path: path.to_owned(), reason };
-    let mut documents = master::yaml_documents(&request::read_text(path)?).map_err(invalid)?;
+    let mut documents = objects::yaml::documents(&request::read_text(path)?).map_err(invalid)?;
     documents.retain(|(_, document)| !document.is_null());
     if documents.len() != 1 {
         let count = documents.len();

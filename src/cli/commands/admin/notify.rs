@@ -4,8 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use explain::text::printable;
-use notifications::SecretUrl;
-use notifications::api::{Channel, Format, Heartbeat, Overview, PATH, Request};
+use notification_model::{Channel, Format, Heartbeat, Overview, PATH, Request, SecretUrl};
 use serde_json::json;
 
 use crate::access::request::{minute, read_text, show};

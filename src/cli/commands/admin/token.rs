@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Call, Client};
-use configuration::Invitation;
+use client::{Call, Client, Invitation};
 use health::facts::Facts;
 use http::Method;
 use identity::{CaBundle, JoinRole, JoinToken, JoinTokenRecord};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use configuration::RuntimeChoice;
+use config_model::RuntimeChoice;
 
 use crate::logging::LogArgs;
 

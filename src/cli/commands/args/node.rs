@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use configuration::RuntimeChoice;
+use config_model::RuntimeChoice;
 
 use crate::flags;
 use crate::logging::LogArgs;

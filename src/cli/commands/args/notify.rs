@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use notifications::api::{self, Format};
+use notification_model::Format;
 
 use crate::flags::AdministratorOptions;
 
@@ -33,7 +33,7 @@ pub struct NotifyEnableArgs {
     #[arg(long, value_name = "FILE")]
     pub heartbeat_url_file: Option<PathBuf>,
     /// The cluster's name in messages [default: its id]
-    #[arg(long, value_parser = api::parse_name)]
+    #[arg(long, value_parser = notification_model::parse_name)]
     pub name: Option<String>,
     #[command(flatten)]
     pub options: AdministratorOptions,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use client::Client;
 use explain::text::{counted, printable};
-use plan::{Apply, File, Request};
+use plan_model::{Apply, File, Request};
 use serde::Serialize;
 
 use crate::admin::{quorum, status};
@@ -19,7 +19,7 @@ const BYTES_MAX: u64 = 12 << 20;
 /// How deep `--recursive` goes; symbolic links can form a cycle.
 const DEPTH_MAX: usize = 16;
 
-type Plan = plan::Plan<String>;
+type Plan = plan_model::Plan<String>;
 
 /// One row of `--lose-each`.
 #[derive(Serialize)]
@@ -42,8 +42,8 @@ pub async fn run(args: PlanArgs) -> Result<(), Error> {
             namespace: args.namespace,
             default_namespace,
             tool: args.tool.map(|tool| match tool {
-                Tool::Kubectl => plan::Tool::Kubectl,
-                Tool::Helm => plan::Tool::Helm,
+                Tool::Kubectl => plan_model::Tool::Kubectl,
+                Tool::Helm => plan_model::Tool::Helm,
             }),
             server_side: args.server_side,
             force_conflicts: args.force_conflicts,
@@ -54,7 +54,7 @@ pub async fn run(args: PlanArgs) -> Result<(), Error> {
         request::show(args.cluster.output, &losses, || table(&losses));
         losses.iter().all(|loss| loss.plan.ok)
     } else {
-        let plan: Plan = quorum::guard(&client, request::ask(&client, plan::PATH, &request)).await?;
+        let plan: Plan = quorum::guard(&client, request::ask(&client, plan_model::PATH, &request)).await?;
         // Earlier releases ignore these flags.
         if plan.tool.is_none() && (args.tool.is_some() || args.server_side.is_some() || args.force_conflicts) {
             return Err(Error::Insight(request::TOO_OLD.to_owned()));
@@ -86,7 +86,7 @@ async fn lose_each(client: &Client) -> Result<Vec<Loss>, Error> {
     for node in &names {
         progress.news(&format!("{} of {}", losses.len() + 1, names.len()));
         let request = Request::Lose { nodes: vec![(*node).to_owned()], dead_masters: dead_masters.clone() };
-        let plan = request::ask(client, plan::PATH, &request).await;
+        let plan = request::ask(client, plan_model::PATH, &request).await;
         losses.push(Loss { node: (*node).to_owned(), plan: plan.inspect_err(|_| progress.fail())? });
     }
     progress.done();

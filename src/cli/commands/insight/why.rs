@@ -8,8 +8,8 @@ use explain::text::shortened;
 use explain::{Check, Outcome, Question, Report};
 use futures::StreamExt;
 use messages::authorization::AccessDenied;
+use network_model::findings::{NodeFindings, Probe, WayFindings};
 use objects::log_text;
-use pod_network::{NodeFindings, Probe, WayFindings};
 
 use crate::admin::{agent_findings, quorum, status};
 use crate::insight::args::WhyArgs;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use configuration::LogFile;
+use config_model::LogFile;
 use nix::sys::resource::{Resource, getrlimit};
 use node::hollow;
 use node::hollow::{Cluster, Fleet};

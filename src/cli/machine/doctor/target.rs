@@ -4,7 +4,8 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use configuration::{NodeFile, PodNetwork, RuntimeChoice};
+use config_model::RuntimeChoice;
+use configuration::{NodeFile, PodNetwork};
 use master::config::MasterFile;
 
 use super::args::Role;

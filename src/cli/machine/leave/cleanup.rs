@@ -92,7 +92,7 @@ pub async fn clean(node: &Node, force: bool, progress: &mut Progress) -> Result<
 }
 
 async fn remove_containers(node: &Node, record: &Record) -> Result<(), runtime::Error> {
-    let (backend, sim_folder) = (node.runtime.backend(), sim_folder(&node.dir));
+    let (backend, sim_folder) = (configuration::backend(node.runtime), sim_folder(&node.dir));
     let scope = runtime::Scope::new(&record.cluster, &record.name)?;
     let options = runtime::Options { backend, scope, docker_host: None, sim_folder: sim_folder.clone() };
     let engine = runtime::connect(options).await?;

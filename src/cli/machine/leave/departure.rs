@@ -134,7 +134,7 @@ impl Departure {
             }
             return Err(Obstacle::NodeClaimed(address));
         }
-        let has_moves = view["level"].as_u64().is_some_and(|level| level >= u64::from(master::MOVES_LEVEL));
+        let has_moves = view["level"].as_u64().is_some_and(|level| level >= u64::from(state::level::MOVES));
         Ok(Self { client, master, node, node_name, is_clone, has_moves })
     }
 
@@ -170,7 +170,7 @@ impl Departure {
         let wait_for_exit = systemd::state(systemd::NODE).await?.main_pid.is_some();
         let patience = Patience { timeout, idle_timeout: timeout, wait_for_exit, spares_last_working_pods: false };
         if !self.has_moves && !workloads.evicted.is_empty() {
-            progress.note(plan::NO_MOVES);
+            progress.note(plan_model::NO_MOVES);
         }
         let draining = async {
             drain::run(&self.client, name, patience, progress).await?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use configuration::RuntimeChoice;
+use config_model::RuntimeChoice;
 
 use crate::Error;
 use crate::args::DownArgs;
@@ -38,7 +38,8 @@ pub async fn run(args: DownArgs) -> Result<(), Error> {
             let node_dir = layout::process_dir(&dir, &node.name);
             if let Some(cluster) = &cluster {
                 let sim_folder = node::sim_folder(&node_dir);
-                runtime::remove_cluster_copies(layout.runtime.backend(), None, &sim_folder, cluster).await?;
+                runtime::remove_cluster_copies(configuration::backend(layout.runtime), None, &sim_folder, cluster)
+                    .await?;
             }
             let folder = node::agent_folder(&node_dir);
             volumes::unmount_subpaths(&folder)?;
@@ -72,7 +73,7 @@ pub async fn stop(dir: &Path, layout: &Layout, progress: &mut Progress) -> Resul
             _ => folders.by_ref().take(1).collect(),
         };
         for folder in folders {
-            runtime::remove_cluster(layout.runtime.backend(), None, &folder, cluster).await?;
+            runtime::remove_cluster(configuration::backend(layout.runtime), None, &folder, cluster).await?;
         }
         if layout.runtime != RuntimeChoice::Sim {
             for node in &layout.nodes {

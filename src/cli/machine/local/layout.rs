@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use base::claims::{Claims, ranges_dir};
-use configuration::RuntimeChoice;
+use config_model::RuntimeChoice;
 use objects::allocation::{AddressRange, Ipv6Ranges, Network};
 use serde::{Deserialize, Serialize};
 

@@ -115,7 +115,7 @@ pub fn record_location(dir: &Path) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use configuration::RuntimeChoice;
+    use config_model::RuntimeChoice;
 
     fn layout() -> Layout {
         let (runtime, ranges) = (RuntimeChoice::Sim, layout::Ranges::default());

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use client::kubeconfig::Server;
 use client::{Address, Call, Client, Endpoints};
-use configuration::{NodeFile, RuntimeChoice};
+use config_model::RuntimeChoice;
+use configuration::NodeFile;
 use identity::{Authority, JoinRole, JoinToken, ReloadableCert, tls};
 use master::config::{JoinFile, MasterFile, PortFile, TimersFile};
 use objects::{CompactSort, conditions};

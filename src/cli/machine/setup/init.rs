@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backups::site::{Request, Site};
-use configuration::Invitation;
+use client::Invitation;
 use identity::{JoinRole, files};
 use jiff::SignedDuration;
 use master::Network;

@@ -7,8 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::Endpoints;
-use configuration::Invitation;
+use client::{Endpoints, Invitation};
 use identity::{JoinRole, files};
 use jiff::Timestamp;
 use master::{JoinOptions, Network, Precheck, PrecheckRequest};

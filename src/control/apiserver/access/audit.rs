@@ -22,7 +22,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, SizeHint};
 use identity::Caller;
-use objects::Status;
+use objects::{Status, yaml};
 use rbac::Target;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -31,7 +31,6 @@ use super::attributes::{Attributes, Decision};
 use crate::audit::{Exchange, Level, Log, ObjectRef, Record, RequestAuditConfig, ResponseStatus, Stage};
 use crate::http::body::{self, Encoding, Incoming};
 use crate::http::reply::{self, Body, Response};
-use crate::http::yaml;
 
 /// The header with the request's audit ID. A client may send it, and every response has it.
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");

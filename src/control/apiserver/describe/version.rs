@@ -3,17 +3,14 @@
 use serde_json::{Value, json};
 
 /// The API level, with Barque's own version behind the plus sign.
-pub const GIT_VERSION: &str = concat!("v1.37.0+barque.", env!("CARGO_PKG_VERSION"));
-
-/// The Kubernetes version whose API this is, as `v1.37.0`.
-pub fn api_level() -> &'static str {
-    GIT_VERSION.split('+').next().unwrap_or(GIT_VERSION)
+pub fn git_version() -> String {
+    format!("{}+barque.{}", versions::KUBERNETES, env!("CARGO_PKG_VERSION"))
 }
 
 /// The body of `/version`. Major and minor are plain integers in text, as Helm and the conformance suite want them.
 pub fn body() -> Value {
     json!({
-        "major": "1", "minor": "37", "gitVersion": GIT_VERSION, "gitCommit": "", "gitTreeState": "clean",
+        "major": "1", "minor": "37", "gitVersion": git_version(), "gitCommit": "", "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z", "goVersion": "none", "compiler": "rustc",
         "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }),
     })

@@ -7,10 +7,8 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Body as _;
 use objects::canonical::{self, Warning};
-use objects::{Kind, Status, protobuf};
+use objects::{Kind, Status, protobuf, yaml};
 use serde_json::Value;
-
-use super::yaml;
 
 /// A request's body.
 pub type Incoming = UnsyncBoxBody<Bytes, std::io::Error>;

@@ -11,4 +11,3 @@ pub mod reply;
 pub mod socket;
 pub mod unread_body;
 pub mod websocket;
-pub mod yaml;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use objects::canonical::{self, Warning};
-use objects::{Cause, Kind, Status, lifecycle, patch};
+use objects::{Cause, Kind, Status, lifecycle, patch, yaml};
 use serde_json::Value;
 use state::Stored;
 
@@ -14,8 +14,8 @@ use super::create::create_and_reply;
 use super::{update, write_options};
 use crate::context::RequestContext;
 use crate::errors::invalid_option;
+use crate::http::body;
 use crate::http::reply::{self, Response};
-use crate::http::{body, yaml};
 use registry::Target;
 use registry::{Attempts, FieldValidation, Replacement, WriteOptions, Written};
 

@@ -5,7 +5,7 @@ use dashboard::editor;
 use dashboard::{Diff, Preview};
 use explain::text::{counted, names, printable, shortened};
 use explain::{ObjectRef, diff};
-use plan::{Action, Plan, Verb};
+use plan_model::{Action, Plan, Verb};
 use serde::Serialize;
 
 use super::refusal::{Conflict, Refusal};
@@ -111,7 +111,7 @@ pub async fn review(user: &User, writes: &Writes) -> Result<Reply, Refusal> {
     }
 
     let objects = writes.all.iter().map(|write| write.object.clone()).collect();
-    let request = plan::Request::Write { verb: writes.verb, objects };
+    let request = plan_model::Request::Write { verb: writes.verb, objects };
     let verdict = match user.commands.plan(&user.client, &request).await {
         Ok(plan) => {
             check_refusals(writes, &plan)?;

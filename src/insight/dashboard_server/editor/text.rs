@@ -77,7 +77,7 @@ pub fn check_values(subject: &str, mut unvisited: Vec<&Value>) -> Result<(), Ref
 /// YAML, or JSON if the YAML would come back as another object. Browsers turn carriage returns into line feeds.
 fn print(object: &Value) -> String {
     let yaml = diff::yaml(object);
-    match apiserver::strict_yaml_documents(&yaml).as_deref() {
+    match objects::yaml::strict_documents(&yaml).as_deref() {
         Ok([(_, parsed)]) if parsed == object && !yaml.contains('\r') => yaml,
         _ => format!("{object:#}\n"),
     }
@@ -89,7 +89,7 @@ fn print(object: &Value) -> String {
 /// The line and the reason, if the text is too large, is no YAML, or has anything but Kubernetes objects.
 pub fn parse(text: &str) -> Result<Vec<Document>, Refusal> {
     check_size("The text", text.len())?;
-    let parsed = apiserver::strict_yaml_documents(text).map_err(|fault| {
+    let parsed = objects::yaml::strict_documents(text).map_err(|fault| {
         let line = fault.strip_prefix("line ").and_then(|rest| rest.split_once(':')?.0.parse().ok());
         Refusal::Invalid { summary: format!("Invalid YAML: {fault}"), details: indentation_hint(text, line), line }
     })?;

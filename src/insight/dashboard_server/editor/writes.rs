@@ -6,7 +6,7 @@ use dashboard::editor::{self, Edit, Proposal, Revisions};
 use explain::ObjectRef;
 use http::header::WARNING;
 use objects::{Resource, kind};
-use plan::Verb;
+use plan_model::Verb;
 use serde_json::{Value, json};
 
 use super::refusal::{Conflict, Refusal};

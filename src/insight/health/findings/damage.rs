@@ -1,6 +1,8 @@
 //! Findings about masters whose data is damaged, differs from that of others, or was repaired.
 
-use crate::facts::{Damage, MemberFacts, Stage};
+use state::damage::{Damage, Stage};
+
+use crate::facts::MemberFacts;
 use crate::finding::Finding;
 use crate::finding::Severity::{Critical, Warning};
 use crate::observation::Observation;

@@ -2,8 +2,8 @@
 
 use client::Address;
 use messages::masters::MasterUnreachable;
+use state::damage::Stage;
 
-use crate::facts::Stage;
 use crate::finding::Finding;
 use crate::finding::Severity::{Critical, Info, Warning};
 use crate::observation::{Observation, ObservedMaster};

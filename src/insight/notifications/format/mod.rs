@@ -6,10 +6,10 @@ mod tests;
 
 use health::finding::Severity;
 use jiff::Timestamp;
+use notification_model::Format;
 use serde_json::json;
 
 use self::inert::inert;
-use crate::api::Format;
 use crate::schedule::{Entry, Event};
 
 /// Discord refuses more than 2,000 characters, and a character has at least one byte. The rest is for the code fence.

@@ -11,12 +11,12 @@ use consensus::Leadership;
 use futures::future::BoxFuture;
 use health::findings;
 use health::observation::Observation;
+use notification_model::Heartbeat;
 use state::{Change, Precondition, Token};
 use store::FencedStore;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::api::Heartbeat;
 use crate::notifier::Setup;
 use crate::schedule::{Entry, Failure, Ledger, Look};
 use crate::{Notifier, delivery, outage, records};

@@ -9,6 +9,7 @@ use health::samples::{fail, observed, without_leader};
 use http::{Method, Request, Response};
 use identity::{Authority, Seal};
 use jiff::Timestamp;
+use notification_model::Overview;
 use objects::records::level;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -21,7 +22,6 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::Environment;
-use crate::api::Overview;
 
 const URL: &str = "https://chat.test/hook";
 const HEARTBEAT_URL: &str = "https://monitor.test/ping";

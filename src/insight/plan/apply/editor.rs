@@ -2,11 +2,11 @@
 
 use explain::{ObjectRef, diff};
 use objects::{Kind, Status};
+use plan_model::{Action, Plan, Tool, Verb};
 use serde_json::Value;
 
 use super::manifests::Manifest;
 use super::writer::{Outcome, Writer, collection, path, unknown_kind};
-use crate::plan::{Action, Plan, Tool, Verb};
 use crate::stand_ins::StandIns;
 use crate::world::World;
 

@@ -5,13 +5,13 @@ use explain::text::counted;
 use explain::{Inspector, ObjectRef};
 use http::Method;
 use objects::{Key, Kind, Status};
+use plan_model::{Action, Dependency};
 use serde_json::json;
 
 use super::manifests::{CRD, ChartFolder, Manifest};
 use super::release::{HOOK, Release};
 use super::writer::{Outcome, Writer, unknown_kind};
 use super::{hooks, kubectl};
-use crate::plan::{Action, Dependency};
 use crate::world::Unrestricted;
 
 pub(super) async fn install(

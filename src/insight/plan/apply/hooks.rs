@@ -3,6 +3,7 @@
 use explain::ObjectRef;
 use explain::summaries::{self, Workload};
 use objects::{Key, Kind, Status, conditions};
+use plan_model::Action;
 use registry::Draft;
 use serde_json::json;
 use state::{Stored, Term};
@@ -10,7 +11,6 @@ use state::{Stored, Term};
 use super::manifests::{CRD, Manifest};
 use super::release::HOOK;
 use super::writer::{Outcome, Writer, unknown_kind};
-use crate::plan::Action;
 
 const BEFORE_CREATION: &str = "before-hook-creation";
 

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use explain::ObjectRef;
 use explain::text::{printable, shortened};
 use objects::{Kind, Status, kind};
+use plan_model::File;
 use serde_json::Value;
-
-use crate::plan::File;
 
 pub(super) const MESSAGE_MAX: usize = 2000;
 pub(super) const CRD: &str = "CustomResourceDefinition";
@@ -102,7 +101,7 @@ pub(super) fn read(files: &[File]) -> Result<Vec<Manifest>, Status> {
             .enumerate()
             .filter_map(|(index, line)| Some((index, ChartFolder::of_comment(line)?)))
             .collect();
-        for (line, mut document) in apiserver::yaml_documents(text).map_err(invalid)? {
+        for (line, mut document) in objects::yaml::documents(text).map_err(invalid)? {
             use_integers(&mut document);
             let folder =
                 comments[..comments.partition_point(|(index, _)| *index < line)].last().map(|(_, folder)| *folder);

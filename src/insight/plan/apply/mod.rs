@@ -20,9 +20,9 @@ mod release;
 mod writer;
 
 use objects::Status;
+use plan_model::{Action, Apply, Plan, Tool};
 
 use self::writer::Writer;
-use crate::plan::{Action, Apply, Plan, Tool};
 use crate::stand_ins::StandIns;
 use crate::world::World;
 

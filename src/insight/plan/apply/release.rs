@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use explain::summaries::Workload;
 use explain::{Inspector, ObjectRef};
 use objects::Key;
+use plan_model::{Apply, Tool};
 use serde::Deserialize;
 use serde_json::Value;
 use state::{Stored, Term};
 
 use super::kubectl;
 use super::manifests::{ChartFolder, Manifest, set_metadata};
-use crate::plan::{Apply, Tool};
 use crate::world::{Unrestricted, World};
 
 pub(super) const HOOK: &str = "helm.sh/hook";

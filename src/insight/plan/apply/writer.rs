@@ -8,13 +8,13 @@ use explain::text::{printable, shortened};
 use http::Method;
 use messages::api_errors::ApplyConflict;
 use objects::{Kind, Status};
+use plan_model::{Action, ObjectChange, Plan, Tool};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::Term;
 
 use super::manifests::{CRD, MESSAGE_MAX, Manifest};
 use super::merge::merge;
-use crate::plan::{Action, ObjectChange, Plan, Tool};
 use crate::stand_ins::StandIns;
 use crate::world::World;
 

@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use messages::replicas::AwaitsCopy;
 use objects::{Key, pod_phase};
 use placement::claims;
+use plan_model::{DrainedWorkload, Effect};
 use registry::moves::{can_move, mark_of};
 use rollout_model::{Failure, Moving, Obstacle};
 use state::{EventKind, State, Stored, Term};
 
-use super::{DrainedWorkload, Effect, Refused, is_daemon};
+use super::{Refused, is_daemon};
 use crate::agents::place;
 use crate::world::{Basis, Unrestricted, unrestricted};
 

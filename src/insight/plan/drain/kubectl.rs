@@ -2,13 +2,14 @@
 
 use explain::text::names;
 use objects::Status;
+use plan_model::Effect;
 use rollout_model::Moving;
 use rollout_model::annotations::{EVICTION, MOVE};
 use serde_json::json;
 use state::Stored;
 
 use super::effects::{Judged, is_serving};
-use super::{Effect, cordon, evict, has_empty_dir, is_daemon};
+use super::{cordon, evict, has_empty_dir, is_daemon};
 use crate::agents::place;
 use crate::world::Basis;
 

@@ -2,7 +2,6 @@
 
 mod effects;
 mod kubectl;
-mod report;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use messages::authorization::AccessDenied;
 use messages::replicas::AwaitsCopy;
 use objects::{Key, Status};
-pub use report::{Drain, DrainedWorkload, Effect};
+use plan_model::{Drain, NO_MOVES, Plan, leaves_first};
 use rollout_model::Moving;
 use rollout_model::annotations::{EVICTION, MOVE};
 use serde_json::{Value, json};
@@ -23,12 +22,7 @@ use state::{State, Stored, Term};
 
 use crate::agents::place;
 use crate::nodes;
-use crate::plan::Plan;
 use crate::world::World;
-
-/// The warning for a cluster whose level has no moves.
-pub const NO_MOVES: &str = "Pods stop before they are replaced, because moves need cluster level 4. Upgrade all masters, \
-                            and run `barque upgrade finish`.";
 
 /// A pod that is still on the node in the end, and the last answer to its eviction.
 struct Refused<'a> {
@@ -71,14 +65,6 @@ pub(crate) async fn run(world: &mut World<'_>, node: &str, plan: &mut Plan) -> R
         kubectl,
     });
     Ok(())
-}
-
-/// Whether a pod leaves in the first phase of a drain: it has a ReplicaSet and no claim, and so can probably move.
-/// The others stay until those moves have ended. Their outage is then shorter, and a replacement finds its database.
-pub fn leaves_first(pod: &Pod) -> bool {
-    let mut owners = pod.metadata.owner_references.iter().flatten();
-    let is_replica = owners.any(|owner| owner.controller == Some(true) && owner.kind == "ReplicaSet");
-    is_replica && placement::claims::of_pod(pod).all(|claim| claim.is_ephemeral)
 }
 
 fn is_daemon(pod: &Stored) -> bool {

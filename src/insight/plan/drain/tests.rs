@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use objects::{Key, Object, kind};
+use plan_model::{Drain, DrainedWorkload, Effect};
 use rollout_model::{Cause, Failure, Move};
 use serde_json::{Value, json};
 use state::{Change, Command, Origin, RequestId, State, Stored, Transaction};
 
+use super::Refused;
 use super::effects::Outcome;
-use super::{Drain, DrainedWorkload, Effect, Refused};
 
 /// A cluster with the Deployment `web`, whose pods are on the nodes `a` and `b`. The node `a` is drained.
 #[derive(Clone)]

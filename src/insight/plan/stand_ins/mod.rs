@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use explain::text::{names, printable};
 use explain::{Inspector, Lookup, ObjectRef};
 use objects::{Key, Object, Status, kind};
+use plan_model::{Dependency, Plan};
 use registry::Draft;
 use serde_json::{Value, json};
 use state::{State, Stored};
 
 use self::gaps::Gap;
 use crate::creators::{Actor, Creator, Creators, roles};
-use crate::plan::{Dependency, Plan};
 use crate::world::{Unrestricted, World, unrestricted};
 
 pub(crate) struct StandIns {

@@ -11,12 +11,25 @@ use std::net::IpAddr;
 use crate::policies::{NamedPort, Pod, Protocol};
 
 /// The direction of a connection, as seen from a pod.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Direction {
     /// To the pod.
     Ingress,
     /// From the pod.
     Egress,
+}
+
+impl Direction {
+    /// Both directions.
+    pub const ALL: [Self; 2] = [Self::Ingress, Self::Egress];
+
+    /// `ingress` or `egress`, which is also the field of a policy's spec.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ingress => "ingress",
+            Self::Egress => "egress",
+        }
+    }
 }
 
 /// A NetworkPolicy.

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use state::damage::{Damage, Stage};
 use tokio::io::{self, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::clearance::{Clearance, Decision, LastKnown, decide};
-use super::message::{Assessment, Damage, RepairRequest, Stage};
+use super::message::{Assessment, RepairRequest};
 use crate::Error;
 use crate::network::frame::{self, KEEPALIVE, Kind};
 use crate::network::message::{Hello, Process};

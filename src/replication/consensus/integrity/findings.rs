@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::message::Damage;
+use state::damage::Damage;
 
 /// For how many rounds a dispute outlasts the answers of the other side, which may be restarting.
 const DISPUTE_ROUNDS: u32 = 60;

@@ -4,35 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use state::damage::Damage;
 
 use crate::formats;
 use crate::rollback::{Mark, Span};
 use crate::types::{LogId, Member};
-
-/// The damage of a master.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Damage {
-    /// What it has found.
-    pub reason: String,
-    /// How far its repair has come.
-    pub stage: Stage,
-}
-
-/// The stages of a repair.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Stage {
-    /// Its disk is damaged. It goes on from memory, because the others could not do without it.
-    Serving,
-    /// It has stopped, and waits for a quorum of the others that agree.
-    Waiting,
-    /// It has stopped, and waits because it was repaired too often lately.
-    Postponed,
-    /// Its data was set aside, and the leader refills it.
-    Refilling,
-    /// It has applied entries that the reporting master lacks, and so is not repaired.
-    Diverged,
-}
 
 /// A master's digests at the entries that another one has named.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -35,5 +35,4 @@ pub use applicant::{Applicant, Denial};
 pub use checkpoints::Checkpoints;
 pub use clearance::{Clearance, LastKnown};
 pub use findings::Findings;
-pub use message::{Damage, Stage};
 pub use salvage::Salvage;

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use database::{Batch, Closed, Durability, Owner, Storage};
 use state::State;
+use state::damage::Stage;
 use store::Replica;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tracing::{debug, error};
 
-use super::message::Stage;
 use super::{Checkpoints, Findings};
 use crate::quorum::is_quorum;
 use crate::raft_storage::log_store::{LogCopy, LogStore};

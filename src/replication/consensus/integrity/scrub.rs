@@ -10,12 +10,12 @@ use std::time::Duration;
 use database::engine::Family;
 use database::{Page, Storage};
 use state::State;
+use state::damage::{Damage, Stage};
 use state::scrub::{Difference, StoredRows};
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
 use super::findings::Findings;
-use super::message::{Damage, Stage};
 use crate::counters::{Counters, count};
 use crate::raft_storage::writer::{Job, Writer, table_from};
 use crate::{Error, Limits};

@@ -7,12 +7,13 @@ use std::time::Duration;
 use openraft::raft::AppendError;
 use openraft::rt::WatchReceiver;
 use state::Command;
+use state::damage::{Damage, Stage};
 use tokio::time::{Instant, timeout};
 
 use crate::consensus::Inner;
 use crate::formats::{AppendResponse, RemoteError};
 use crate::integrity::comparison::SAMPLES_MAX;
-use crate::integrity::message::{Assessment, Damage, Digests, RepairRequest, Stage};
+use crate::integrity::message::{Assessment, Digests, RepairRequest};
 use crate::leadership::election::{Voter, grants_pre_vote};
 use crate::leadership::{Leadership, connectivity, tenure};
 use crate::network::{Request, Response};

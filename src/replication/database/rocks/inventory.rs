@@ -18,7 +18,7 @@ use super::listing::{self, WAL};
 use super::manifest;
 use super::mark::Mark;
 use crate::error::Error;
-use crate::folder::{CURRENT_FILE, DATABASE_FOLDER, FORMAT, FORMAT_FILE, MANIFEST_MARK, SNAPSHOT_FOLDER, WAL_MARK};
+use crate::folder::{CURRENT_FILE, DATABASE_FOLDER, FORMAT_FILE, MANIFEST_MARK, SNAPSHOT_FOLDER, WAL_MARK};
 
 const MISSING: &str = "it was deleted or renamed";
 const CHANGED: &str = "it was truncated or overwritten";
@@ -65,7 +65,7 @@ impl Inventory {
             fs::metadata(&path).map_err(failed(&path))?;
         }
         let format = self.dir.join(FORMAT_FILE);
-        if fs::read(&format).map_err(failed(&format))?.trim_ascii() != FORMAT.to_string().as_bytes() {
+        if fs::read(&format).map_err(failed(&format))?.trim_ascii() != versions::DATA_FORMAT.to_string().as_bytes() {
             return Err(Error::damaged(&format, CHANGED));
         }
         Mark::read(&self.dir, MANIFEST_MARK)?;

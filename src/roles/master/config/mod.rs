@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use apiserver::audit;
 use backups::local::{self, FileKind};
-use configuration::{Error, LogFile, read, read_token};
+use config_model::LogFile;
+use configuration::{Error, read, read_token};
 use objects::allocation::{AddressRange, Network};
 use serde::{Deserialize, Serialize};
 
@@ -364,7 +365,8 @@ impl MasterFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use configuration::{NodeFile, RuntimeChoice};
+    use config_model::RuntimeChoice;
+    use configuration::NodeFile;
 
     fn master(yaml: &str) -> Result<crate::Options, String> {
         let folder = tempfile::tempdir().unwrap();

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use k8s_openapi::api::core::v1::Pod;
+use network_model::view::{Port, Service};
 use pods::view;
-use router::{Port, Service};
 use runtime::EnvVar;
 
 /// The Service of the API: its namespace and its name.

@@ -1,7 +1,8 @@
 //! Pods that name a RuntimeClass.
 
+use objects::runtime_handlers::DEFAULT_HANDLER_PODS;
+
 use super::*;
-use crate::DEFAULT_HANDLER_PODS;
 
 fn put_class_and_pod(cluster: &Cluster, handler: &str) {
     cluster.put("/apis/node.k8s.io/v1/runtimeclasses/c", json!({"metadata": {"name": "c"}, "handler": handler}));

@@ -5,8 +5,8 @@ use crate::network_context::network_context;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
+use network_model::findings::WayQuery;
 use objects::Status;
-use pod_network::WayQuery;
 
 /// The ways to other nodes, to the name server and to the API.
 pub(super) async fn check(State(server): State<ServerState>) -> Response {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use base::{Backoff, TaskGroup};
 use ipnet::IpNet;
+use network_model::view::View;
 use pods::observed::RuntimeSnapshot;
-use router::View;
 use router::kernel::Router;
 use router::policy::Enforcement;
 use tokio::sync::{mpsc, watch};

@@ -241,11 +241,11 @@ fn port_key((name, protocol): (&str, Protocol)) -> String {
 }
 
 /// The same protocol as the crate `router` names it.
-pub(super) fn protocol(protocol: Protocol) -> router::Protocol {
+pub(super) fn protocol(protocol: Protocol) -> network_model::view::Protocol {
     match protocol {
-        Protocol::Tcp => router::Protocol::Tcp,
-        Protocol::Udp => router::Protocol::Udp,
-        Protocol::Sctp => router::Protocol::Sctp,
+        Protocol::Tcp => network_model::view::Protocol::Tcp,
+        Protocol::Udp => network_model::view::Protocol::Udp,
+        Protocol::Sctp => network_model::view::Protocol::Sctp,
     }
 }
 

@@ -1,10 +1,10 @@
 //! What a name of the cluster stands for. Pure: the same index, question and turn give the same answer.
 
 use super::Index;
-use crate::{Endpoint, Port, Service, SlicePort};
 use hickory_proto::op::Query;
 use hickory_proto::rr::rdata::{CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use network_model::view::{Endpoint, Port, Service, SlicePort};
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,7 +1,7 @@
 //! The index of a [`View`] by names and addresses, made once for each change of it.
 
-use crate::{Endpoint, Service, Slice, View};
 use hickory_proto::rr::Name;
+use network_model::view::{Endpoint, Service, Slice, View};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};

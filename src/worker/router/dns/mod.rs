@@ -1,4 +1,4 @@
-//! The DNS server of a node: names of Services and pods from the node's [`View`](crate::View), all others from the
+//! The DNS server of a node: names of Services and pods from the node's [`View`](network_model::view::View), all others from the
 //! administrator's rules or the node's own name servers.
 //!
 //! [`answer`] decides what a name of the cluster stands for, by an [`Index`] of the view and without I/O. [`Resolver`]

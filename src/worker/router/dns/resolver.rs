@@ -9,6 +9,7 @@ use base::random;
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::{Name, Record, RecordType};
 use network_model::dns_config::Rules;
+use network_model::view::View;
 use tokio::sync::watch;
 
 use super::answer::{alias, authority};
@@ -19,7 +20,6 @@ use super::message::Reply;
 use super::outside::Outside;
 use super::upstream::Upstream;
 use super::{Answer, Counters, Error, Index, answer, locked};
-use crate::View;
 
 /// How many names may stand for one another in a row.
 const ALIASES: usize = 8;

@@ -4,7 +4,6 @@
 use super::Error;
 use super::netlink::{HEADER, open};
 use super::programs::inside;
-use crate::Protocol;
 use crate::rules::{Flow, Rules};
 use ipnet::IpNet;
 use netlink_packet_core::{
@@ -16,6 +15,7 @@ use netlink_packet_netfilter::conntrack::{
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
+use network_model::view::Protocol;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};

@@ -1,5 +1,6 @@
 //! Loads a node's NetworkPolicies into its router, and keeps them there.
 
+use network_model::findings::Dropped;
 use objects::CompactSort;
 
 use super::elements::{Connection, ELEMENTS_MAX};
@@ -7,7 +8,7 @@ use super::names::Names;
 use super::programs::{nft, order, run};
 use super::tables::{in_use, removal};
 use super::{Error, Router, conntrack, missing};
-use crate::policy::{self, Dropped, Enforcement, LocalNode, Planner, Table};
+use crate::policy::{self, Enforcement, LocalNode, Planner, Table};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -3,11 +3,12 @@
 //! The entry chain matches peers and jumps to a chain that matches ports, or the reverse, so peers and ports are never
 //! multiplied. Every chain accepts a connection or returns.
 
-use super::model::{Direction, Peer, Ports, Rule};
+use super::model::{Peer, Ports, Rule};
 use super::ranges::{self, Range};
 use super::table::{Chain, Family};
-use crate::Protocol;
 use crate::kernel::hex;
+use network_model::policies::Direction;
+use network_model::view::Protocol;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};

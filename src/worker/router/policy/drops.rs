@@ -1,8 +1,9 @@
 //! Recent drops: sets that the kernel fills, bounded in size and time.
 
-use super::model::{Direction, Dropped};
 use super::table::{Chain, Family, Set, Table};
-use crate::Protocol;
+use network_model::findings::Dropped;
+use network_model::policies::Direction;
+use network_model::view::Protocol;
 use serde_json::Value;
 
 /// The most entries of one set. A full set records no new flow until an entry expires; packets are still dropped.

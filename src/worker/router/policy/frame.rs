@@ -8,12 +8,13 @@
 //! fixed TTL. They must not pass as a pod's own node, and a packet mark does not survive the link to the router.
 
 use super::drops;
-use super::model::{Builtin, Direction};
+use super::model::Builtin;
 use super::table::{Chain, Family, Table};
 use crate::Ipv6;
 use crate::kernel::UPLINK;
 use crate::rules::Own;
 use ipnet::{Ipv4Net, Ipv6Net};
+use network_model::policies::Direction;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;

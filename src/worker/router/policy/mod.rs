@@ -25,7 +25,7 @@ mod tests;
 
 pub(crate) use drops::{drop_sets, parse_drops};
 pub(crate) use frame::{DROP_CHAINS, FORWARDED_CHAIN, LocalNode, machine_table};
-pub use model::{Builtin, Direction, Dropped, Enforcement, Isolation, Peer, PodPort, Policy, Ports, Rule};
+pub use model::{Builtin, Enforcement, Isolation, Peer, PodPort, Policy, Ports, Rule};
 pub(crate) use planner::{Planner, sample};
 #[cfg(test)]
 pub(crate) use revoke::allows;

@@ -1,7 +1,8 @@
 //! What one node enforces, with all selectors resolved to addresses.
 
-use crate::Protocol;
 use ipnet::IpNet;
+use network_model::policies::Direction;
+use network_model::view::Protocol;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,15 +26,6 @@ pub struct Enforcement {
 
 /// A port of one pod: address, protocol and number.
 pub type PodPort = (IpAddr, Protocol, u16);
-
-/// The direction of a connection, seen from a pod.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Direction {
-    /// To the pod.
-    Ingress,
-    /// From the pod.
-    Egress,
-}
 
 /// The policies that select a pod, by direction. Without any, the pod is not isolated in that direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,36 +95,6 @@ pub enum Ports {
     },
     /// A key of [`Enforcement::named_ports`].
     Named(String),
-}
-
-/// Packets that policies have dropped recently, with the same addresses and destination port.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dropped {
-    /// `Egress` if the source's policies dropped them, `Ingress` if the destination's did.
-    pub direction: Direction,
-    /// The source address.
-    pub source: IpAddr,
-    /// The destination address: an endpoint's rather than its Service's, except for a [`Builtin`].
-    pub destination: IpAddr,
-    /// Protocol and destination port; `None` for other protocols, such as ICMP.
-    pub port: Option<(Protocol, u16)>,
-    /// The number of packets.
-    pub packets: u64,
-    /// Seconds since the last one.
-    pub age_seconds: u64,
-}
-
-impl Direction {
-    /// Both directions.
-    pub const ALL: [Self; 2] = [Self::Ingress, Self::Egress];
-
-    /// `ingress` or `egress`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ingress => "ingress",
-            Self::Egress => "egress",
-        }
-    }
 }
 
 impl Isolation {

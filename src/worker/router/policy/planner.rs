@@ -1,8 +1,10 @@
 //! Decides the content of the policy table. A policy is compiled again only when it has changed.
 
+use network_model::policies::Direction;
+
 use super::compile::{Compiled, Sets, Sources, compile, hashed_name};
 use super::frame::{DENIED, HAIRPINS, LocalNode, frame, pod_sets};
-use super::model::{Direction, Enforcement, Isolation, Peer, Policy, Rule};
+use super::model::{Enforcement, Isolation, Peer, Policy, Rule};
 use super::table::{Chain, Family, Set, Table};
 use crate::rules::Value;
 use std::collections::{BTreeMap, BTreeSet};

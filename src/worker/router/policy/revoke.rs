@@ -5,8 +5,10 @@
 //! A new pod's entries are deleted too. A TCP segment without SYN opens no connection against a pod's isolated
 //! direction, so a server cannot bring a deleted entry back.
 
+use network_model::policies::Direction;
+
 use super::frame::LocalNode;
-use super::model::{Direction, Enforcement, Peer, PodPort, Ports, Rule};
+use super::model::{Enforcement, Peer, PodPort, Ports, Rule};
 use crate::beside;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

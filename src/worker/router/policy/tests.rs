@@ -3,9 +3,9 @@
 pub(crate) mod builders;
 
 use super::*;
-use crate::Protocol::{Tcp, Udp};
-use Direction::{Egress, Ingress};
 use builders::{block, group, ports, rule, scattered};
+use network_model::policies::Direction::{Egress, Ingress};
+use network_model::view::Protocol::{Tcp, Udp};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

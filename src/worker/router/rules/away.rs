@@ -5,9 +5,10 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound::{Excluded, Unbounded};
 
+use network_model::view::View;
+
 use super::side::Side;
 use super::table::Rules;
-use crate::View;
 
 /// How many nodes stand in for one: some of them may be away, too.
 const MOST: usize = 4;
@@ -88,7 +89,7 @@ mod tests {
     use super::super::side::Family;
     use super::super::tests::own;
     use super::*;
-    use crate::Node;
+    use network_model::view::Node;
 
     fn view(nodes: &[(&str, &str, bool)]) -> View {
         let node = |(name, range, ready): &(&str, &str, bool)| {

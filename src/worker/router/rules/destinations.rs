@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use network_model::view::{Port, Service};
+
 use super::elements::{Key, Value};
 use super::side::Side;
 use super::sticky;
 use super::table::{Kind, Rules};
-use crate::{Port, Service};
 
 /// Chains and maps for this many endpoints of a Service are always there, so that few changes need new ones.
 const SPARE: usize = 16;

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 
 use ipnet::IpNet;
+use network_model::view::{Endpoint, Node, Port, Service, Slice, View};
 
 use super::Own;
 use super::side::Side;
-use crate::{Endpoint, Node, Port, Service, Slice, View};
 
 /// Whose endpoints a Service may use, by its traffic policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

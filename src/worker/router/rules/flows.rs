@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use network_model::view::Protocol;
+
 use super::elements::{Elements, Key, Value};
 use super::table::{Kind, Rules};
-use crate::Protocol;
 
 /// A connection to forget: all clients of a Service's address and port that were led to an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

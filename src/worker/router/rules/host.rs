@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use network_model::view::View;
+
 use super::elements::{Key, Value};
 use super::outside::{Outside, SparePorts, restricted_pods, served, sources};
 use super::side::{Family, Side};
 use super::table::{Kind, Rules};
-use crate::View;
 
 /// Leaves a new TCP or UDP connection to the program that listens for it, even if the agent is down or has not seen the
 /// listener yet. The hook `output` cannot use this: there the socket is the sender's.

@@ -30,9 +30,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
+use network_model::ports_in_use::Socket;
+use network_model::view::Protocol;
 
-use crate::ports_in_use::Socket;
-use crate::{Ipv6, Protocol};
+use crate::Ipv6;
 
 pub(crate) use elements::{ElementGroup, Key, Value};
 pub use endpoints::{Reach, endpoints, ipv6_endpoints, pods_of};

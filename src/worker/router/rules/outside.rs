@@ -8,14 +8,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use network_model::ports_in_use::Socket;
+use network_model::view::{Port, Protocol, Service, View};
 
 use super::elements::{Key, Value};
 use super::endpoints::is_routed;
 use super::side::{Family, Side};
 use super::table::{Kind, Rules};
 use super::{Own, PodPort};
-use crate::ports_in_use::Socket;
-use crate::{Port, Protocol, Service, View};
 
 /// The rule that reads a map of restricted ports. Established connections go on, and their packets cost no lookup.
 pub(super) fn sources(family: Family, map: &str) -> String {

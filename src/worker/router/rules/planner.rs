@@ -9,14 +9,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use network_model::ports_in_use::Socket;
+use network_model::view::{Protocol, View};
+
 use super::elements::Key;
 use super::floating::{self, Floating};
 use super::outside::{SparePorts, numbers, spare_ports};
 use super::side::Side;
 use super::table::Rules;
 use super::{Own, host, router};
-use crate::ports_in_use::Socket;
-use crate::{Protocol, View};
 
 /// Into how many sections Services are divided.
 const SECTIONS: usize = 32;

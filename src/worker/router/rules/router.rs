@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use network_model::view::View;
+
 use super::away;
 use super::destinations::{Destinations, Target};
 use super::elements::{Key, Value};
@@ -9,7 +11,6 @@ use super::endpoints::{Reach, by_service, choose};
 use super::outside::{Outside, SparePorts, served, sources};
 use super::side::{Family, Side};
 use super::table::{Kind, Rules};
-use crate::View;
 
 /// The table's name.
 const TABLE: &str = "barque";

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::IpNet;
+use network_model::ports_in_use::Socket;
+use network_model::view::{Protocol, Service, View};
 
 use super::{HostPort, Own, PodPort};
-use crate::ports_in_use::Socket;
-use crate::{Protocol, Service, View, beside};
+use crate::beside;
 
 /// An address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use network_model::view::{Port, Service};
+
 use super::table::{Kind, Rules};
-use crate::{Port, Service};
 
 /// Adds a chain that leads to `endpoints`, and returns its name. All chains of one port of a Service share the memory
 /// of clients: one set for each endpoint.

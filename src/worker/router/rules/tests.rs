@@ -10,9 +10,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use network_model::view::{Endpoint, Node, Port, Protocol, Service, Slice, SlicePort, View};
+
 use self::filter::{Packet, Table};
 use super::*;
-use crate::{Endpoint, Node, Port, Protocol, Service, Slice, SlicePort, View};
 
 const POD: &str = "10.1.2.9";
 const HOST: &str = "10.1.2.254";

@@ -16,7 +16,7 @@ use crate::insight::request;
 use crate::progress::{self, Progress};
 use crate::{Error, kubeconfig};
 
-type Plan = plan::Plan<String>;
+type Plan = plan_model::Plan<String>;
 
 pub async fn run(args: DrainArgs) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(args.kubeconfig.clone())?)?;
@@ -24,8 +24,8 @@ pub async fn run(args: DrainArgs) -> Result<(), Error> {
     let nodes: Vec<Node> = quorum::guard(&client, list(&client, "/api/v1/nodes")).await?;
     let node = find(&nodes, name)?;
 
-    let question = plan::Request::Drain { node: name.to_owned() };
-    match quorum::guard(&client, request::ask::<Plan>(&client, plan::PATH, &question)).await {
+    let question = plan_model::Request::Drain { node: name.to_owned() };
+    match quorum::guard(&client, request::ask::<Plan>(&client, plan_model::PATH, &question)).await {
         Ok(plan) => print!("{}", describe(&plan)),
         Err(error @ Error::NoQuorum(_)) => return Err(error),
         Err(error) if args.dry_run => return Err(error),
@@ -81,10 +81,10 @@ fn find<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node, Error> {
 fn describe(plan: &Plan) -> String {
     let Some(mut drain) = plan.drain.clone() else {
         // The master runs release 0.4.0 or an earlier one.
-        return format!("{}\n{}\n", plan.render(), paragraph("Warning: ", plan::NO_MOVES));
+        return format!("{}\n{}\n", plan.render(), paragraph("Warning: ", plan_model::NO_MOVES));
     };
     // These pods are listed with the other losses.
-    drain.workloads.retain(|workload| workload.effect != plan::Effect::Lost);
+    drain.workloads.retain(|workload| workload.effect != plan_model::Effect::Lost);
     let mut blocks = drain.blocks();
     blocks.extend(plan.obstacles.iter().map(|obstacle| paragraph("Warning: ", obstacle)));
     blocks.extend(plan.findings.iter().map(explain::render_finding));

@@ -115,7 +115,7 @@ pub async fn run(client: &Client, node: &str, patience: Patience, progress: &mut
             left.iter().try_for_each(|pod| check_replaceable(pod, base::clock::now()))?;
         }
         if left.iter().any(|pod| evictor.holds_first_phase(pod)) {
-            left.retain(plan::leaves_first);
+            left.retain(plan_model::leaves_first);
         }
         evictor.evict_due(&left, progress).await?;
         has_tried = true;
@@ -160,7 +160,7 @@ struct Evictor<'a> {
 impl Evictor<'_> {
     /// Whether the other pods wait for this one: it leaves first, and is moving or has not been refused yet.
     fn holds_first_phase(&self, pod: &Pod) -> bool {
-        plan::leaves_first(pod)
+        plan_model::leaves_first(pod)
             && match Stage::of(pod) {
                 Stage::Moving => true,
                 Stage::Due(_) => !self.refusals.contains_key(&Evicted::of(pod)),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::Client;
-use pod_network::NodeFindings;
+use network_model::findings::NodeFindings;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 

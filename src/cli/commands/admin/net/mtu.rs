@@ -1,8 +1,8 @@
 //! The advice for nodes between which large packets are dropped: which machines need which MTU. Pure.
 
 use explain::text::names;
+use network_model::findings::RouterFindings;
 use network_model::pod_encryption::Phase;
-use pod_network::RouterFindings;
 
 /// What VXLAN and WireGuard add to a pod's packet.
 const VXLAN_BYTES: usize = 50;

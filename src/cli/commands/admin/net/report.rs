@@ -5,8 +5,8 @@ use std::fmt::Write;
 use std::net::Ipv4Addr;
 
 use explain::text::{names, paragraph};
+use network_model::findings::{NodeFindings, PeerFindings, Probe, RouterFindings, Warning};
 use network_model::pod_encryption::Phase;
-use pod_network::{NodeFindings, PeerFindings, Probe, RouterFindings, Warning};
 use serde::Serialize;
 
 use super::mtu;

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use client::Client;
 use explain::{Finding, Question, Severity};
 use k8s_openapi::api::core::v1::{Pod, Service};
+use network_model::findings::WayFindings;
 use network_model::policies::Protocol;
-use pod_network::WayFindings;
 use serde_json::{Value, json};
 use views::View;
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use client::{Address, Call, Client, Endpoints, Kubeconfig};
-use configuration::RuntimeChoice;
+use config_model::RuntimeChoice;
 use health::observation::{Local, Observation};
 use health::survey::{self, Survey};
 use identity::{ReloadableCert, tls};

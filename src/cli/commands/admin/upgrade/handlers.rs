@@ -41,7 +41,7 @@ pub fn mismatches(pods: &[Pod], classes: &[RuntimeClass], nodes: &[Node]) -> Vec
 
 /// A node's list of pods that have a class and run under the default handler.
 pub fn default_handler_pods(node: &Node) -> Option<&String> {
-    node.metadata.annotations.as_ref()?.get(agent::DEFAULT_HANDLER_PODS)
+    node.metadata.annotations.as_ref()?.get(objects::runtime_handlers::DEFAULT_HANDLER_PODS)
 }
 
 /// Whether a node runs release 0.3.0 or an earlier one.
@@ -96,7 +96,7 @@ mod tests {
         ] {
             let pod = json!({"metadata": {"namespace": "shop", "name": "p", "uid": "u"},
                 "spec": {"nodeName": "n", "runtimeClassName": class}});
-            let node = json!({"metadata": {"name": "n", "annotations": {(agent::DEFAULT_HANDLER_PODS): listed}},
+            let node = json!({"metadata": {"name": "n", "annotations": {(objects::runtime_handlers::DEFAULT_HANDLER_PODS): listed}},
                 "status": {"runtimeHandlers": handlers}});
             let text = render(&mismatches(&[from_value(pod).unwrap()], &classes, &[from_value(node).unwrap()]));
             assert_eq!(text.contains(&format!("shop/p on n: {expected}")), !expected.is_empty(), "{class}: {text}");

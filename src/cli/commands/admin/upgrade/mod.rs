@@ -34,7 +34,7 @@ pub async fn run(args: UpgradeArgs) -> Result<(), Error> {
 }
 
 fn own() -> Release {
-    Release { version: Some(version::RELEASE.to_owned()), level: master::known_level() }
+    Release { version: Some(version::RELEASE.to_owned()), level: state::level::known() }
 }
 
 async fn check(options: AdministratorOptions) -> Result<(), Error> {
@@ -117,7 +117,7 @@ async fn finish(options: AdministratorOptions) -> Result<(), Error> {
 
 /// The stored NetworkPolicies that are not enforced yet, and the nodes that do not enforce any.
 async fn policies(client: &Client, cluster: &Cluster) -> Result<Policies, Error> {
-    let list = if cluster.quorum && cluster.level < master::NETWORK_POLICIES_LEVEL {
+    let list = if cluster.quorum && cluster.level < state::level::NETWORK_POLICIES {
         quorum::guard(client, client.list("/apis/networking.k8s.io/v1/networkpolicies")).await?
     } else {
         Value::Null

@@ -22,7 +22,7 @@ pub fn unpublished(nodes: &[Node]) -> Vec<Unpublished> {
         let closed_addresses = if has_old_agent(node) {
             None
         } else {
-            let listed = node.metadata.annotations.as_ref()?.get(pod_network::UNPUBLISHED_ADDRESSES)?;
+            let listed = node.metadata.annotations.as_ref()?.get(network_model::ports_in_use::UNPUBLISHED_ADDRESSES)?;
             Some(listed.split(',').map(str::to_owned).collect())
         };
         Some(Unpublished { node: node.metadata.name.clone()?, closed_addresses })
@@ -59,7 +59,7 @@ mod tests {
         };
         let old = text("0.3.0", json!({}));
         assert!(old.contains("`portAddresses`") && old.contains("\n  n\n"), "{old}");
-        let upgraded = text("0.4.0", json!({(pod_network::UNPUBLISHED_ADDRESSES): "10.0.0.1,fd00::1"}));
+        let upgraded = text("0.4.0", json!({(network_model::ports_in_use::UNPUBLISHED_ADDRESSES): "10.0.0.1,fd00::1"}));
         assert!(upgraded.contains("n: closed at 10.0.0.1, fd00::1\n"), "{upgraded}");
         assert_eq!(text("0.4.0", json!({})), "");
     }

@@ -11,7 +11,7 @@ use dashboard_server::{Commands, NotRestored, Outcome, Response, Shared};
 use explain::undelete::Restoration;
 use futures::future::BoxFuture;
 use hyper::body::Bytes;
-use plan::Plan;
+use plan_model::Plan;
 use serde_json::json;
 
 use crate::access::login::entries;
@@ -43,8 +43,8 @@ impl Commands for CommandLine {
         Box::pin(status::group(client))
     }
 
-    fn plan<'a>(&self, client: &'a Client, request: &'a plan::Request) -> Outcome<'a, Plan<String>> {
-        outcome(insight::request::ask(client, plan::PATH, request))
+    fn plan<'a>(&self, client: &'a Client, request: &'a plan_model::Request) -> Outcome<'a, Plan<String>> {
+        outcome(insight::request::ask(client, plan_model::PATH, request))
     }
 
     fn drain<'a>(&self, client: &'a Client, node: &'a str) -> Outcome<'a, Vec<String>> {

@@ -96,7 +96,7 @@ fn document(group: &str, version: &str, custom: &[Arc<Kind>]) -> Value {
     }
     json!({
         "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": crate::describe::version::GIT_VERSION},
+        "info": {"title": "Kubernetes", "version": crate::describe::version::git_version()},
         "paths": described,
         "components": {"schemas": schemas::of(&kinds, &others)},
     })

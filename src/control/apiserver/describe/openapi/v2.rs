@@ -135,7 +135,7 @@ fn make(form: Form, custom: &[Arc<Kind>]) -> io::Result<CompressedDocument> {
     let parts = Parts::of(form, custom);
     let head = json!({
         "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": crate::describe::version::GIT_VERSION},
+        "info": {"title": "Kubernetes", "version": crate::describe::version::git_version()},
         "security": [{"BearerToken": []}],
         "securityDefinitions": {"BearerToken": {
             "type": "apiKey", "name": "authorization", "in": "header", "description": "A bearer token.",

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use network_model::policies;
-use network_model::policies::{Connection, End, Protocol, judge};
-use router::policy::{Builtin, Direction, Peer, Ports, Rule};
+use network_model::policies::{Connection, Direction, End, Protocol, judge};
+use router::policy::{Builtin, Peer, Ports, Rule};
 
 use super::super::resolve::protocol;
 use super::*;

@@ -3,7 +3,7 @@
 mod names;
 mod sockets;
 
-use crate::{Node, Service, Slice, View};
+use network_model::view::{Node, Service, Slice, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -10,13 +10,13 @@ use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use network_model::dns_config;
 use network_model::dns_config::Rules;
+use network_model::view::View;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 
 use super::cluster;
-use crate::View;
 use crate::dns::Resolver;
 
 struct Node {

@@ -1,7 +1,7 @@
 //! What pods notice of an agent that is away and of a machine that is dead.
 
 use super::*;
-use crate::{Node, Service, Slice};
+use network_model::view::{Node, Service, Slice};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::net::UdpSocket;

@@ -5,7 +5,7 @@ use super::super::wireguard::control_name;
 use super::super::{EncryptionStatus, KeyPair, Unreached};
 use super::*;
 use crate::encryption::{PORT, PeerKey, Phase};
-use crate::{Service, Slice};
+use network_model::view::{Service, Slice};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::UdpSocket;

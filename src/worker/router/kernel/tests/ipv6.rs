@@ -1,8 +1,9 @@
 //! IPv6 on a machine with two pods, beside a neighbour.
 
+use network_model::view::{Endpoint, Port, Protocol, Service, Slice, SlicePort};
+
 use super::super::names::TABLE;
 use super::*;
-use crate::{Endpoint, Port, Protocol, Service, Slice, SlicePort};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::UdpSocket;

@@ -3,9 +3,10 @@
 mod changes;
 mod scene;
 
+use network_model::policies::Direction::{Egress, Ingress};
+use network_model::view::Protocol::{Sctp, Tcp, Udp};
+
 use super::*;
-use crate::Protocol::{Sctp, Tcp, Udp};
-use crate::policy::Direction::{Egress, Ingress};
 use crate::policy::builders::{block, group, ports, rule};
 use crate::policy::{Builtin, Enforcement, Ports};
 use scene::{HOSTS, NODE_PORT, SERVICE, Scene, arrives, passes};

@@ -1,8 +1,9 @@
 //! Enforcements for tests: written by hand, or random.
 
-use crate::Protocol;
-use crate::policy::{Builtin, Direction, Enforcement, Peer, Policy, Ports, Rule};
+use crate::policy::{Builtin, Enforcement, Peer, Policy, Ports, Rule};
 use ipnet::IpNet;
+use network_model::policies::Direction;
+use network_model::view::Protocol;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 

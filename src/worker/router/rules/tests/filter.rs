@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-
-use crate::Protocol;
+use network_model::view::Protocol;
 
 /// The content of a table, as commands have made it.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -21,9 +21,9 @@ use backup_model::{Subject, restore};
 use client::PatchKind;
 use explain::text::paragraph;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use master::CHECKED_RESTORES_LEVEL;
 use placement::claims;
 use serde_json::{Value, json};
+use state::level::CHECKED_RESTORES;
 
 use super::follow;
 use super::lookup::{NODES, VOLUMES, decode, find, find_bound_volume, find_claim, record_of, volume_to_replace};
@@ -58,7 +58,7 @@ pub async fn commands(connection: &Connection, plan: &Plan) -> Result<Vec<UndoCo
     let needs_upgrade = !commands.is_empty() && is_level_too_low(connection).await;
     for UndoCommand { command, .. } in &mut commands {
         if needs_upgrade {
-            *command += &format!("  # needs cluster level {CHECKED_RESTORES_LEVEL}: run barque upgrade finish first");
+            *command += &format!("  # needs cluster level {CHECKED_RESTORES}: run barque upgrade finish first");
         }
         if plan.deletes_volume() {
             *command += "  # only if its node has not needed the space";
@@ -76,7 +76,7 @@ fn command_line(claim: &ClaimName, volume: &str) -> String {
 async fn is_level_too_low(connection: &Connection) -> bool {
     let Ok(status) = connection.client.get("/barque/v1/status").await else { return false };
     let level = status["level"]["cluster"].as_u64().unwrap_or(1);
-    level < u64::from(CHECKED_RESTORES_LEVEL)
+    level < u64::from(CHECKED_RESTORES)
 }
 
 /// Gives the claim `name` the volume named `volume` back.
@@ -119,9 +119,7 @@ async fn check_can_begin(
     claim: &PersistentVolumeClaim,
 ) -> Result<(), Error> {
     if is_level_too_low(connection).await {
-        return Err(refused(format!(
-            "--volume needs cluster level {CHECKED_RESTORES_LEVEL}: run `barque upgrade finish`"
-        )));
+        return Err(refused(format!("--volume needs cluster level {CHECKED_RESTORES}: run `barque upgrade finish`")));
     }
     if record_of(connection, name, claim).await?.restore.is_some_and(|restore| !restore.is_cancelled) {
         return Err(refused(format!(

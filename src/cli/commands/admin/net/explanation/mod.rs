@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
+use network_model::findings::{EndpointFindings, PodLink, PortFindings, Probe, WayFindings};
 use network_model::policies::Protocol;
-use pod_network::{EndpointFindings, PodLink, PortFindings, Probe, WayFindings};
 use serde_json::Value;
 
 use super::destination::{Direct, Fault};

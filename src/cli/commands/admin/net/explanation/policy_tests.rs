@@ -1,7 +1,8 @@
 //! Explanations under NetworkPolicies, and the policies that they suggest.
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use router::policy::{Direction, Dropped};
+use network_model::findings::Dropped;
+use network_model::policies::Direction;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -272,7 +273,7 @@ fn recent_drops_of_the_pod_are_shown_and_reveal_outdated_rules() {
         direction: Direction::Ingress,
         source: source.parse().unwrap(),
         destination: [10, 1, 3, 2].into(),
-        port: Some((router::Protocol::Tcp, 8080)),
+        port: Some((network_model::view::Protocol::Tcp, 8080)),
         packets: 3,
         age_seconds,
     };

@@ -67,7 +67,12 @@ impl Allowance {
         let unlabeled = described.iter().filter(|one| one.labels.is_empty());
         Self {
             namespace: pod.namespace.clone(),
-            name: format!("allow-{}-to-{}-{}", word(connection.source), word(connection.destination), field(direction)),
+            name: format!(
+                "allow-{}-to-{}-{}",
+                word(connection.source),
+                word(connection.destination),
+                direction.as_str()
+            ),
             direction,
             selector: selector_within(pod, isolating),
             peers,
@@ -87,16 +92,8 @@ impl Allowance {
             "apiVersion": "networking.k8s.io/v1",
             "kind": "NetworkPolicy",
             "metadata": {"name": name, "namespace": self.namespace},
-            "spec": {"podSelector": self.selector, "policyTypes": [kind], (field(self.direction)): [rule]},
+            "spec": {"podSelector": self.selector, "policyTypes": [kind], (self.direction.as_str()): [rule]},
         })
-    }
-}
-
-/// The field of a policy's spec with the rules of a direction.
-pub fn field(direction: Direction) -> &'static str {
-    match direction {
-        Direction::Ingress => "ingress",
-        Direction::Egress => "egress",
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use router::policy::Dropped;
+use network_model::findings::Dropped;
 use serde_json::Value;
 
 /// The last byte of a router's address in its node's pod range, and that of the machine's end of their link.
@@ -34,7 +34,7 @@ pub struct PolicyFacts {
 
 /// A node.
 pub struct NodeFacts {
-    pub node: router::Node,
+    pub node: network_model::view::Node,
     /// Why it does not enforce policies.
     pub problem: Option<String>,
 }
@@ -43,7 +43,7 @@ impl NodeFacts {
     /// Reads a Node object.
     pub fn read(object: &Value) -> Self {
         let problem = objects::policy_enforcement::problem(&object["status"]).map(str::to_owned);
-        Self { node: router::Node::read(object), problem }
+        Self { node: network_model::view::Node::read(object), problem }
     }
 
     /// Whether an address is the node's own, or its router's.

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use router::policy::Dropped;
+use network_model::findings::Dropped;
 use serde_json::Value;
 use views::View;
 
@@ -38,7 +38,7 @@ pub async fn gather(
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3Dkubernetes";
     let mut facts = PolicyFacts {
         policies,
-        awaits_upgrade: level < u64::from(master::NETWORK_POLICIES_LEVEL),
+        awaits_upgrade: level < u64::from(state::level::NETWORK_POLICIES),
         pods,
         namespaces: list(client, "/api/v1/namespaces").await?,
         nodes,

@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use explain::text::names;
 use k8s_openapi::api::core::v1 as api;
+use network_model::findings::Dropped;
 use network_model::policies::{Connection, Direction, End, Pod, Policy, Protocol, Side, judge, label_set};
 use objects::CompactSort;
-use router::policy::Dropped;
 
-use super::allowance::{Allowance, field, manifest};
+use super::allowance::{Allowance, manifest};
 use super::facts::PolicyFacts;
 use crate::admin::net::destination::addresses;
 use crate::admin::net::steps::{Explanation, RecentDrop};
@@ -179,7 +179,7 @@ impl<'a> Review<'a> {
         let object = &self.facts.policies[self.policies.iter().position(|one| std::ptr::eq(one, *first))?];
         let policies: Vec<String> =
             side.isolating.iter().map(|one| format!("{}/{}", one.namespace, one.name)).collect();
-        let (end, field) = (end_name(direction), field(direction));
+        let (end, field) = (end_name(direction), direction.as_str());
         let text = match side.allowing.first() {
             Some(rule) => {
                 let Policy { namespace, name, .. } = rule.policy;
@@ -317,10 +317,7 @@ fn traffic(connection: &Connection<'_>, direction: Direction) -> String {
 fn recent_drop(node: &str, dropped: &Dropped) -> RecentDrop {
     RecentDrop {
         node: node.to_owned(),
-        direction: match dropped.direction {
-            router::policy::Direction::Ingress => "ingress",
-            router::policy::Direction::Egress => "egress",
-        },
+        direction: dropped.direction.as_str(),
         destination: dropped.destination,
         protocol: dropped.port.map(|(protocol, _)| protocol.as_str()),
         port: dropped.port.map(|(_, port)| port),

@@ -2,7 +2,7 @@
 
 use super::super::*;
 use crate::policy::Enforcement;
-use crate::{Node, Protocol, Service, Slice};
+use network_model::view::{Node, Protocol, Service, Slice};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use serde_json::json;
 use std::net::UdpSocket;

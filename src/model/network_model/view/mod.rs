@@ -1,19 +1,20 @@
 //! What a node knows of the cluster's network: Services, EndpointSlices and nodes, reduced to what rules and names need.
 
-pub mod ports_in_use;
+mod protocol;
+
+pub use protocol::Protocol;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use network_model::{floating, pod_encryption, reachability};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use self::ports_in_use::Socket;
+use crate::ports_in_use::{self, Socket};
+use crate::{floating, pod_encryption, reachability};
 
 /// Upstream's timeout of `sessionAffinity: ClientIP`.
 const AFFINITY_SECONDS: u64 = 10_800;
@@ -41,17 +42,6 @@ impl View {
             && Arc::ptr_eq(&self.slices, &other.slices)
             && Arc::ptr_eq(&self.nodes, &other.nodes)
     }
-}
-
-/// The protocol of a port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Protocol {
-    /// TCP.
-    Tcp,
-    /// UDP.
-    Udp,
-    /// SCTP.
-    Sctp,
 }
 
 /// A Service.
@@ -319,32 +309,6 @@ impl Node {
             IpNet::V6(range) => Some(*range),
             IpNet::V4(_) => None,
         })
-    }
-}
-
-impl Protocol {
-    fn read(value: &Value) -> Option<Self> {
-        match value.as_str() {
-            None | Some("TCP") => Some(Self::Tcp),
-            Some("UDP") => Some(Self::Udp),
-            Some("SCTP") => Some(Self::Sctp),
-            Some(_) => None,
-        }
-    }
-
-    /// Its name in rules and in names of services: `tcp`, `udp` or `sctp`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        }
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(self.as_str())
     }
 }
 

@@ -1,4 +1,4 @@
-//! YAML bodies, read into the JSON values that kubectl would send for the same text.
+//! YAML bodies and files, read into the JSON values that kubectl would send for the same text.
 //!
 //! What a plain word means is in `words.rs`. Here lists and maps are put together: keys become text, aliases are
 //! copied, merge keys bring in the entries of other maps, and of a repeated key the last counts.
@@ -9,11 +9,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 
 use granit_parser::{Event, Marker, Parser, ScalarStyle};
-use objects::Status;
-use objects::canonical::{self, Warning};
 use serde_json::{Map, Value};
 
-use words::Word;
+use self::words::Word;
+use crate::Status;
+use crate::canonical::{self, Warning};
 
 /// How much may be copied for anchors and aliases, in bytes: no more than a request may have without any.
 const COPIED_BYTES_MAX: usize = 3 << 20;

@@ -2,8 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use network_model::pod_encryption;
 use serde::{Deserialize, Serialize};
+
+use crate::pod_encryption;
+use crate::policies::Direction;
+use crate::view::Protocol;
 
 /// The outcome of a question over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,4 +149,21 @@ pub struct EndpointFindings {
     pub pod: Option<String>,
     /// The outcome of a connection; `None` if none was tried.
     pub connection: Option<Probe>,
+}
+
+/// Packets that policies have dropped recently, with the same addresses and destination port.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dropped {
+    /// `Egress` if the source's policies dropped them, `Ingress` if the destination's did.
+    pub direction: Direction,
+    /// The source address.
+    pub source: IpAddr,
+    /// The destination address: an endpoint's rather than its Service's, except for the cluster's DNS and API.
+    pub destination: IpAddr,
+    /// Protocol and destination port; `None` for other protocols, such as ICMP.
+    pub port: Option<(Protocol, u16)>,
+    /// The number of packets.
+    pub packets: u64,
+    /// Seconds since the last one.
+    pub age_seconds: u64,
 }

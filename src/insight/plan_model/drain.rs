@@ -1,8 +1,13 @@
-//! The part of a plan that says what a drain does to each workload, as JSON and as text.
+//! What a drain does to each workload, as JSON and as text, and the order in which pods leave.
 
 use explain::ObjectRef;
 use explain::text::{counted, names, paragraph};
+use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
+
+/// The warning for a cluster whose level has no moves.
+pub const NO_MOVES: &str = "Pods stop before they are replaced, because moves need cluster level 4. Upgrade all masters, \
+                            and run `barque upgrade finish`.";
 
 /// The effect of a drain on a workload. The worst effects come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -91,22 +96,30 @@ impl Drain {
     }
 
     /// A sentence about the first workload that cannot recover while the node is cordoned.
-    pub(crate) fn lasting_loss(&self) -> Option<String> {
+    pub fn lasting_loss(&self) -> Option<String> {
         let stranded = self.workloads.iter().find(|workload| workload.waits_for_node)?;
         let loss = if stranded.effect == Effect::Down { "will be down" } else { "will lack a pod" };
         Some(format!("{} {loss} until {} is uncordoned.", stranded.workload, self.node))
     }
 
     /// A sentence about the first workload that keeps the drain from ending.
-    pub(crate) fn holdup(&self) -> Option<String> {
+    pub fn holdup(&self) -> Option<String> {
         let staying = self.workloads.iter().find(|workload| workload.effect == Effect::Stays)?;
         Some(format!("{} cannot leave {}: {}.", staying.workload, self.node, staying.reason))
     }
 
     /// A clause that names the workloads that will be down, if there are any.
-    pub(crate) fn outages(&self) -> Option<String> {
+    pub fn outages(&self) -> Option<String> {
         let down = self.workloads.iter().filter(|workload| workload.effect == Effect::Down);
         let down: Vec<String> = down.map(|workload| workload.workload.to_string()).collect();
         (!down.is_empty()).then(|| format!("{} will be down", names(&down)))
     }
+}
+
+/// Whether a pod leaves in the first phase of a drain: it has a ReplicaSet and no claim, and so can probably move.
+/// The others stay until those moves have ended. Their outage is then shorter, and a replacement finds its database.
+pub fn leaves_first(pod: &Pod) -> bool {
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    let is_replica = owners.any(|owner| owner.controller == Some(true) && owner.kind == "ReplicaSet");
+    is_replica && placement::claims::of_pod(pod).all(|claim| claim.is_ephemeral)
 }

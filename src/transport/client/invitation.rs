@@ -7,10 +7,11 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use client::Address;
 use identity::Error::TokenMalformed;
 use identity::JoinToken;
 use jiff::Timestamp;
+
+use crate::Address;
 
 /// The parts of a plain token, as `barque token create` prints it.
 const PLAIN_PARTS: usize = 5;

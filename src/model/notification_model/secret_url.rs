@@ -43,7 +43,7 @@ impl SecretUrl {
     }
 
     /// Begins a request. A user and password in the URL become Basic authentication.
-    pub(crate) fn request(&self, method: Method) -> request::Builder {
+    pub fn request(&self, method: Method) -> request::Builder {
         let builder = request::Builder::new().method(method).uri(self.without_credentials());
         let builder = builder.header(USER_AGENT, "barque");
         if self.0.username().is_empty() && self.0.password().is_none() {
@@ -55,7 +55,7 @@ impl SecretUrl {
     }
 
     /// Removes the host from the error of a connection, because some services have their secret in the host name.
-    pub(crate) fn redact(&self, error: &str) -> String {
+    pub fn redact(&self, error: &str) -> String {
         let host = self.0.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_part_of_host = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
         let mut redacted = String::new();

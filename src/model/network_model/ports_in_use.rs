@@ -6,12 +6,15 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::Protocol;
+use crate::view::Protocol;
 
 /// Its key. The value is a list such as `203.0.113.7:22/tcp,[2001:db8::7]:53/udp`.
 pub const ANNOTATION: &str = "network.barque/ports-in-use";
 /// The most entries of one node.
 const ENTRIES_MAX: usize = 256;
+
+/// The annotation of a Node without `portAddresses` that lists its machine's other addresses, for `barque upgrade check`.
+pub const UNPUBLISHED_ADDRESSES: &str = "network.barque/unpublished-addresses";
 
 /// An address, a protocol and a port.
 pub type Socket = (IpAddr, Protocol, u16);
