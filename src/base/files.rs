@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+use crate::platform;
 
 /// A failed operation on a file or folder.
 #[derive(Debug, thiserror::Error)]
@@ -27,21 +28,17 @@ impl DiskError {
 
 /// Creates a folder that only its owner may enter, and its missing parents.
 pub fn create_private_folder(folder: &Path) -> Result<(), DiskError> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(DiskError::of("make", folder))
+    platform::create_private_folders(folder).map_err(DiskError::of("make", folder))
 }
 
 /// Replaces a file atomically: after a crash it holds the old or the new content.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = path.with_extension("new");
     let write = || -> std::io::Result<()> {
-        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        let mut file = platform::private_file_options().create(true).truncate(true).open(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        match path.parent() {
-            Some(folder) => fs::File::open(folder)?.sync_all(),
-            None => Ok(()),
-        }
+        platform::rename_durably(&temporary, path)
     };
     write().map_err(|error| {
         // An incomplete file is of no use, and takes room.
@@ -50,9 +47,9 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     })
 }
 
-/// The disk usage of a file in bytes. The system counts in blocks of 512 bytes, whatever the disk has.
+/// The disk usage of a file in bytes.
 pub fn file_usage(found: &fs::Metadata) -> u64 {
-    found.blocks() * 512
+    platform::allocated_bytes(found)
 }
 
 /// The disk usage of all files in a folder in bytes. Links are not followed.

@@ -1,9 +1,8 @@
 //! Orderly shutdown: scopes that nest, are ended from one side and awaited by any number of tasks.
 
-use crate::Error;
+use crate::{Error, platform};
 use std::future::Future;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// The side that ends a scope. Triggering it also ends every scope made inside it. Clones trigger
@@ -114,30 +113,22 @@ impl Stopping {
 
 /// The termination signals of this process, caught from the moment of creation on.
 #[derive(Debug)]
-pub struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
+pub struct Signals(platform::Signals);
 
-/// Starts to catch SIGTERM and SIGINT; from here on they no longer end the process by themselves.
+/// Starts to catch SIGTERM and SIGINT, or Ctrl-C and Ctrl-Break on Windows; from here on they no longer end the
+/// process by themselves.
 ///
 /// # Errors
 /// [`Error::Signals`] when the operating system refuses the handlers.
 pub fn signals() -> Result<Signals, Error> {
-    Ok(Signals {
-        terminate: signal(SignalKind::terminate()).map_err(Error::Signals)?,
-        interrupt: signal(SignalKind::interrupt()).map_err(Error::Signals)?,
-    })
+    platform::Signals::catch().map(Signals).map_err(Error::Signals)
 }
 
 impl Signals {
     /// Waits for the next signal and names it. Callers await it a second time to let an impatient
     /// operator cut an orderly shutdown short.
     pub async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
+        self.0.next().await
     }
 }
 

@@ -1,9 +1,7 @@
 //! Logging set-up: one subscriber per process, to standard error.
 
-use crate::Error;
-use std::io::{self, IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
+use crate::{Error, platform};
+use std::io::{self, Write};
 use std::str::FromStr;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
@@ -46,7 +44,7 @@ pub fn init(format: Format, filter: &str) -> Result<(), Error> {
         // A line that cannot be written would be reported on standard error too, and the panic would end its task: a
         // full disk must not do that.
         .log_internal_errors(false)
-        .with_ansi(format == Format::Text && std::io::stderr().is_terminal());
+        .with_ansi(format == Format::Text && platform::is_ansi_terminal(&io::stderr()));
     let installed = match format {
         Format::Text => builder.try_init(),
         Format::Json => builder.json().flatten_event(true).try_init(),
@@ -57,9 +55,7 @@ pub fn init(format: Format, filter: &str) -> Result<(), Error> {
 /// Whether standard error is connected to the systemd journal. `JOURNAL_STREAM` has the device and inode of that
 /// connection; a process whose output was redirected inherits the variable too.
 pub fn stderr_is_journal() -> bool {
-    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
-    let stderr = io::stderr().as_fd().try_clone_to_owned().and_then(|fd| std::fs::File::from(fd).metadata());
-    stderr.is_ok_and(|stderr| stream == format!("{}:{}", stderr.dev(), stderr.ino()))
+    std::env::var("JOURNAL_STREAM").is_ok_and(|stream| platform::is_stderr(&stream))
 }
 
 /// The text with the syslog priority of `level` before each line, as in `<4>`; journald removes it.

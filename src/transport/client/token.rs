@@ -106,7 +106,7 @@ impl Plugin {
         if self.provide_cluster_info {
             input["spec"]["cluster"] = self.cluster.clone();
         }
-        let mut child = Command::new(&self.command)
+        let mut child = Command::new(base::platform::find_program(&self.command))
             .args(self.args.iter().flatten())
             .envs(self.env.iter().flatten().map(|variable| (&variable.name, &variable.value)))
             .env("KUBERNETES_EXEC_INFO", input.to_string())

@@ -1,9 +1,9 @@
 //! Files with secrets: readable by their owner only, and replaced as a whole or not at all.
 
 use crate::Error;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use base::platform;
+use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The largest file of keys or certificates that is read: ours are a few kilobytes.
@@ -11,21 +11,19 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Writes `contents` to `path` with mode 0600, so that after a crash the file holds either its old
 /// or its new contents: a new file is written and synced, renamed into place, and the folder
-/// synced. Missing folders are made with mode 0700.
+/// synced. Missing folders are made with mode 0700. On Windows, both inherit their permissions.
 ///
 /// # Errors
 /// [`Error::File`] when any step fails; the old contents are then still there.
 pub fn write_private(path: &Path, contents: &[u8]) -> Result<(), Error> {
     let folder = folder_of(path);
-    DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|source| Error::File {
+    platform::create_private_folders(&folder).map_err(|source| Error::File {
         action: "create",
         path: folder.clone(),
         source,
     })?;
     let draft = draft_of(path);
-    let outcome = write_draft(&draft, contents)
-        .and_then(|()| fs::rename(&draft, path))
-        .and_then(|()| File::open(&folder)?.sync_all());
+    let outcome = write_draft(&draft, contents).and_then(|()| platform::rename_durably(&draft, path));
     outcome.map_err(|source| {
         // The draft may hold a secret and is of no use; it is gone already when renaming worked.
         let _ = fs::remove_file(&draft);
@@ -55,7 +53,7 @@ pub fn read_private(path: &Path) -> Result<Option<String>, Error> {
 }
 
 fn write_draft(draft: &Path, contents: &[u8]) -> std::io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
+    let mut file = platform::private_file_options().create_new(true).open(draft)?;
     file.write_all(contents)?;
     file.sync_all()
 }
