@@ -254,7 +254,7 @@ fn names_are_shell_quoted_in_suggested_commands() {
     let mut needy = pod("p", None, "a", &json!({"phase": "Pending"}));
     needy["spec"]["volumes"] = json!([{"name": "v", "configMap": {"name": "x'; true #"}}]);
     let command = report([ready_node("a"), needy], None).findings.remove(0).command.unwrap();
-    assert_eq!(command, r"kubectl create configmap -n default 'x'\''; true #' --from-literal=KEY=VALUE");
+    assert_eq!(command, r#"kubectl create configmap -n default 'x'"'"'; true #' --from-literal=KEY=VALUE"#);
 }
 
 #[test]

@@ -158,7 +158,7 @@ pub(crate) fn between<'t>(text: &'t str, start: &str, end: &str) -> Option<&'t s
 /// Quotes a word for a shell, if it needs that.
 pub fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    if is_plain { word.to_owned() } else { messages::shell::single_quoted(word) }
 }
 
 #[cfg(test)]

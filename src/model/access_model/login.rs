@@ -252,8 +252,8 @@ impl Profile {
     pub fn binding_command(&self) -> String {
         // Six digits of a hash give each user's binding a name of its own.
         let name_suffix = &digest(&self.user)[..6];
-        let escaped_user = self.user.replace('\'', r"'\''");
-        format!("kubectl create clusterrolebinding view-{name_suffix} --clusterrole view --user='{escaped_user}'")
+        let user = messages::shell::single_quoted(&self.user);
+        format!("kubectl create clusterrolebinding view-{name_suffix} --clusterrole view --user={user}")
     }
 }
 
@@ -296,7 +296,7 @@ mod tests {
     fn profile_quotes_the_user_for_a_shell_and_prefers_a_namespace_with_rights() {
         let roles = vec!["edit in shop".to_owned(), "view in blog".to_owned()];
         let mut profile = Profile { user: "a'; id #".into(), roles, ..Profile::default() };
-        assert!(profile.binding_command().ends_with(r"--user='a'\''; id #'"));
+        assert!(profile.binding_command().ends_with(r#"--user='a'"'"'; id #'"#));
         assert_eq!(profile.namespace(), Some("blog"));
         profile.roles.push("view".into());
         assert_eq!(profile.namespace(), None);

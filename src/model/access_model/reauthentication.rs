@@ -57,9 +57,8 @@ impl Reauthentication {
             None if is_readmitted => Ok(()),
             None => Err(format!(
                 "{revoked}, and the identity provider does not say when you authenticated (auth_time); an \
-                 administrator must end your sessions at the provider, and then run: barque auth readmit '{}'",
-                // Escapes single quotes for the shell.
-                self.user.replace('\'', r"'\''")
+                 administrator must end your sessions at the provider, and then run: barque auth readmit {}",
+                messages::shell::single_quoted(&self.user)
             )),
         }
     }
@@ -89,7 +88,7 @@ mod tests {
             (200, Some(101), None, None),
             (200, Some(100), None, Some("with your password")),
             (200, Some(100), Some(150), Some("with your password")),
-            (200, None, None, Some(r"barque auth readmit 'o'\''hara'")),
+            (200, None, None, Some(r#"barque auth readmit 'o'"'"'hara'"#)),
             (200, None, Some(200), None),
             (200, None, Some(201), Some("auth_time")),
         ] {

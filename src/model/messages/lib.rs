@@ -28,4 +28,5 @@ pub mod replicas;
 pub mod rollbacks;
 mod scan;
 pub mod scheduling;
+pub mod shell;
 pub mod volume_mounts;
