@@ -250,6 +250,10 @@ machine_tools() {
 platform_tools() {
   machine_tools
   fetch_clients
+  # The Windows client: Wine, a compiler for a library that Wine lacks, and an identity provider.
+  local package
+  for package in wine wine64 gcc-mingw-w64-x86-64-win32 curl; do need_package "$package"; done
+  fetch_glewlwyd
 }
 
 story_tools() {

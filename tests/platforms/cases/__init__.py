@@ -1,4 +1,4 @@
 """The cases of `make test-platforms`, one file for each group."""
 
 # The order of a run. The slow guest comes last.
-GROUPS: list[str] = []
+GROUPS: list[str] = ["windows", "macos"]
