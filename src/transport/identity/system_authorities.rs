@@ -13,9 +13,13 @@ use rustls::pki_types::pem::PemObject;
 /// The files in which a system may keep its CA certificates. Only the first that exists is read.
 fn bundles(platform: Platform) -> &'static [&'static str] {
     match platform {
-        Platform::Linux => {
-            &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"]
-        }
+        Platform::Linux => &[
+            "/etc/ssl/certs/ca-certificates.crt",
+            "/etc/pki/tls/certs/ca-bundle.crt",
+            // Fedora has only this one since release 44.
+            "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+            "/etc/ssl/ca-bundle.pem",
+        ],
         // This file lacks the CAs that were added to the keychain. Reading those needs a framework from Apple's SDK.
         Platform::MacOs => &["/etc/ssl/cert.pem"],
         Platform::Windows => &[],
