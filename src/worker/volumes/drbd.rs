@@ -12,6 +12,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use distribution::{Distribution, Module, Package};
 use replica_model::api::PORTS;
 use replica_model::drbd::{Connection, DiskState, Status};
 
@@ -115,14 +116,14 @@ pub async fn drbd_version() -> Result<String, String> {
     let has_tools =
         ["/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin"].iter().any(|it| Path::new(it).join("drbdsetup").exists());
     if !has_tools {
-        return Err("drbdsetup is missing: install drbd-utils".to_owned());
+        return Err(format!("drbdsetup is missing: install {}", Distribution::detect().describe(Package::Drbd)));
     }
     match fs::read_to_string(PROC) {
         Ok(text) => check_version(&text),
         Err(_) => match run("modinfo", &["--field=version", "drbd"]).await {
             Ok(version) => check_version(&format!("version: {version}")),
             Err(_) => {
-                Err("the kernel has no module drbd: Debian's has it, and Ubuntu's in linux-modules-extra".to_owned())
+                Err(format!("the kernel has no module drbd: {}", Distribution::detect().module_remedy(Module::Drbd)))
             }
         },
     }
@@ -132,8 +133,9 @@ pub async fn drbd_version() -> Result<String, String> {
 fn check_version(listing: &str) -> Result<String, String> {
     let version = listing.split_whitespace().nth(1).unwrap_or("of an unknown version");
     if !version.starts_with("8.4.") {
+        let remedy = Distribution::detect().module_remedy(Module::Drbd);
         return Err(format!(
-            "DRBD {version} is not supported: remove drbd-dkms or kmod-drbd, to use the kernel's own 8.4"
+            "DRBD {version} is not supported: remove its package (drbd-dkms, kmod-drbd), and {remedy}"
         ));
     }
     match parse(listing).into_keys().find(|minor| !u16::try_from(*minor).is_ok_and(|minor| PORTS.contains(&minor))) {

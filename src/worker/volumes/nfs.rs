@@ -5,6 +5,7 @@
 
 use crate::mounts::is_listed;
 use crate::programs::run_within;
+use distribution::{Distribution, Package};
 use k8s_openapi::api::core::v1::NFSVolumeSource;
 use std::fs;
 use std::io;
@@ -36,9 +37,9 @@ pub(crate) async fn mount(
     mounted.map_err(|reason| {
         let has_helper = HELPERS.iter().any(|path| Path::new(path).exists());
         let hint = if has_helper {
-            "check that the server is reachable"
+            "check that the server is reachable".to_owned()
         } else {
-            "install nfs-common, which provides mount.nfs"
+            format!("install {}, which provides mount.nfs", Distribution::detect().describe(Package::Nfs))
         };
         format!("failed to mount {from}: {reason}; {hint}")
     })?;

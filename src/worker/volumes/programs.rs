@@ -1,5 +1,6 @@
-//! Programs that make, check and mount file systems: util-linux' and e2fsprogs', which every Debian has, and those of others.
+//! Programs that make, check and mount file systems: those of util-linux, e2fsprogs, xfsprogs and others.
 
+use distribution::{Distribution, Package};
 use std::io;
 use std::process::Stdio;
 use std::time::Duration;
@@ -32,7 +33,7 @@ async fn finish_within(
     let output = match running.await.map_err(|error| error.to_string())? {
         Ok(output) => output,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(format!("{program} not found: install {}", package(program)));
+            return Err(format!("{program} not found: install {}", Distribution::detect().describe(package(program))));
         }
         Err(error) => return Err(format!("{program}: {error}")),
     };
@@ -69,13 +70,13 @@ fn output_of(program: &str, finished: Finished) -> Result<String, String> {
     Err(format!("{named}{}", finished.errors.strip_prefix(&named).unwrap_or(&finished.errors)))
 }
 
-fn package(program: &str) -> &'static str {
+fn package(program: &str) -> Package {
     match program {
-        "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
-        "mkfs.ext4" | "e2fsck" | "resize2fs" => "e2fsprogs",
-        "dmsetup" => "dmsetup",
-        "drbdsetup" | "drbdmeta" => "drbd-utils",
-        "modinfo" | "modprobe" => "kmod",
-        _ => "util-linux",
+        "mkfs.xfs" | "xfs_growfs" => Package::Xfsprogs,
+        "mkfs.ext4" | "e2fsck" | "resize2fs" => Package::E2fsprogs,
+        "dmsetup" => Package::DeviceMapper,
+        "drbdsetup" | "drbdmeta" => Package::Drbd,
+        "modinfo" | "modprobe" => Package::Kmod,
+        _ => Package::UtilLinux,
     }
 }

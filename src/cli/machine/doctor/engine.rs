@@ -5,22 +5,26 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use distribution::Distribution;
 use http_body_util::{BodyExt, Limited};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::check::Check;
 use super::check::Status::{Failure, Warning};
-use super::probe;
+use super::{probe, selinux};
 
 /// The oldest API that the agent supports, that of Docker 19.03.
 const API_MIN: (u32, u32) = (1, 40);
 /// Largest response that is read, in bytes.
 const RESPONSE_MAX: usize = 1 << 20;
+/// A larger command is a program, not a wrapper script; in bytes.
+const SCRIPT_MAX: u64 = 4096;
 /// The code of the check for live-restore.
 pub const LIVE_RESTORE: &str = "engine.live-restore";
-const INSTALL: &str =
-    "Install Docker Engine (https://docs.docker.com/engine/install/); on Debian and Ubuntu:\n  apt install docker.io";
+const REMOVE_PODMAN: &str = "Remove the package podman-docker. ";
+/// Docker's installation guide, which has a page for each distribution.
+const GUIDE: &str = "https://docs.docker.com/engine/install/";
 
 /// The engine's `/version` and `/info`. Bundles contain these fields: add none that can hold a credential, such as proxies.
 #[derive(Debug, Default, Serialize)]
@@ -92,6 +96,8 @@ pub enum Unreachable {
     Remote,
     #[error("Docker is not installed")]
     NotInstalled,
+    #[error("Docker is not installed: the command `docker` runs Podman, which is not supported")]
+    PodmanCommand,
     #[error("the Docker socket needs root")]
     Denied,
     #[error("failed to query Docker at {socket}: {reason}")]
@@ -124,7 +130,10 @@ pub async fn probe(host: &str) -> Result<Engine, Unreachable> {
     match tokio::time::timeout(probe::DEADLINE, Box::pin(both)).await {
         Ok(Ok((version, info))) => Ok(Engine { version, info }),
         Ok(Err(error)) if error.kind() == ErrorKind::PermissionDenied => Err(Unreachable::Denied),
-        Ok(Err(error)) if error.kind() == ErrorKind::NotFound && !is_installed() => Err(Unreachable::NotInstalled),
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound && !is_installed() => {
+            let is_podman = is_podman_script(Path::new("/usr/bin/docker"));
+            Err(if is_podman { Unreachable::PodmanCommand } else { Unreachable::NotInstalled })
+        }
         Ok(Err(error)) => Err(down(error.to_string())),
         Err(_) => Err(down("timed out".to_owned())),
     }
@@ -133,6 +142,12 @@ pub async fn probe(host: &str) -> Result<Engine, Unreachable> {
 fn is_installed() -> bool {
     let dirs = ["/usr/bin", "/usr/sbin", "/usr/local/bin", "/run/current-system/sw/bin"];
     dirs.iter().any(|dir| Path::new(dir).join("dockerd").exists())
+}
+
+/// Whether a command is the script of the package podman-docker.
+fn is_podman_script(command: &Path) -> bool {
+    let is_small = command.metadata().is_ok_and(|metadata| metadata.len() <= SCRIPT_MAX);
+    is_small && probe::read(command).contains("podman")
 }
 
 async fn get<T: DeserializeOwned>(socket: &str, path: &str) -> std::io::Result<T> {
@@ -151,12 +166,12 @@ async fn get<T: DeserializeOwned>(socket: &str, path: &str) -> std::io::Result<T
 }
 
 /// The verdicts on an engine. Pure.
-pub fn judge(engine: &Result<Engine, Unreachable>) -> Vec<Check> {
+pub fn judge(engine: &Result<Engine, Unreachable>, distribution: Distribution, mode: selinux::Mode) -> Vec<Check> {
     let engine = match engine {
         Ok(engine) => engine,
-        Err(error) => return vec![unreachable(error)],
+        Err(error) => return vec![unreachable(error, distribution)],
     };
-    if let Some(failure) = unsupported(engine) {
+    if let Some(failure) = unsupported(engine, distribution) {
         return vec![failure];
     }
     let Version { version, api_version, .. } = &engine.version;
@@ -169,14 +184,7 @@ pub fn judge(engine: &Result<Engine, Unreachable>) -> Vec<Check> {
              systemctl restart docker",
         ));
     }
-    if engine.has_option("selinux") {
-        checks.push(Warning.check(
-            "engine.selinux",
-            "Docker enforces SELinux labels, which Barque is not tested with: pods may be denied their volumes.",
-            "If they are, remove selinux-enabled from Docker's flags and from /etc/docker/daemon.json, then:\n  systemctl \
-             restart docker",
-        ));
-    }
+    checks.extend(selinux::judge_engine(mode, engine.has_option("selinux")));
     checks.push(if engine.is_in_swarm() {
         Warning.check(
             "engine.swarm",
@@ -195,24 +203,51 @@ pub fn judge(engine: &Result<Engine, Unreachable>) -> Vec<Check> {
     checks
 }
 
-fn unreachable(error: &Unreachable) -> Check {
+fn unreachable(error: &Unreachable, distribution: Distribution) -> Check {
     let remedy = match error {
         Unreachable::Denied => return Check::needs_root("engine"),
-        Unreachable::Remote => "The agent needs the engine of its own machine:\n  unset DOCKER_HOST",
-        Unreachable::NotInstalled => INSTALL,
+        Unreachable::Remote => "The agent needs the engine of its own machine:\n  unset DOCKER_HOST".to_owned(),
+        Unreachable::NotInstalled => installation(distribution),
+        Unreachable::PodmanCommand => format!("{REMOVE_PODMAN}{}", installation(distribution)),
         Unreachable::Down { .. } => {
-            "Start Docker, or read its log:\n  systemctl enable --now docker\n  journalctl -u docker -n 50"
+            let mut remedy =
+                "Start Docker, or read its log:\n  systemctl enable --now docker\n  journalctl -u docker -n 50"
+                    .to_owned();
+            if let Some(package) = distribution.extra_modules() {
+                remedy += &format!("\nIf the log names a missing kernel module, install {package}.");
+            }
+            remedy
         }
     };
     Failure.check("engine", format!("{error}."), remedy)
 }
 
+/// How to install and start Docker.
+fn installation(distribution: Distribution) -> String {
+    // Docker's containerd conflicts with the distribution's runc, and its command with podman-docker.
+    let from_docker = |page: &str| {
+        format!(
+            "Add Docker's repository ({GUIDE}{page}/), then:\n  dnf install --allowerasing docker-ce\n  systemctl enable \
+             --now docker"
+        )
+    };
+    match distribution {
+        Distribution::Debian | Distribution::Ubuntu => "Install Docker Engine:\n  apt install docker.io".to_owned(),
+        Distribution::Rhel { .. } => from_docker("rhel"),
+        Distribution::Fedora => from_docker("fedora"),
+        Distribution::Suse => {
+            "Install Docker Engine:\n  zypper install docker\n  systemctl enable --now docker".to_owned()
+        }
+        Distribution::Other => format!("Install Docker Engine from your distribution, or as {GUIDE} describes."),
+    }
+}
+
 /// The failure for an engine that the agent cannot use at all.
-fn unsupported(engine: &Engine) -> Option<Check> {
+fn unsupported(engine: &Engine, distribution: Distribution) -> Option<Check> {
     let Version { version, api_version, components } = &engine.version;
     let api = api_version.split_once('.').and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
     let (message, first) = if components.iter().flatten().any(|it| it.name.contains("Podman")) {
-        ("The engine is Podman, which is not supported.".to_owned(), "Remove the package podman-docker. ")
+        ("The engine is Podman, which is not supported.".to_owned(), REMOVE_PODMAN)
     } else if engine.has_option("rootless") {
         ("Docker runs rootless, which is not supported.".to_owned(), "Use a system-wide engine and unset DOCKER_HOST. ")
     } else if engine.info.docker_root_dir.starts_with("/var/snap/") {
@@ -222,7 +257,7 @@ fn unsupported(engine: &Engine) -> Option<Check> {
     } else {
         return None;
     };
-    Some(Failure.check("engine", message, format!("{first}{INSTALL}")))
+    Some(Failure.check("engine", message, format!("{first}{}", installation(distribution))))
 }
 
 #[cfg(test)]
@@ -252,7 +287,7 @@ mod tests {
         ];
         for (version, info, code, status, words) in cases {
             let (version, info) = (serde_json::from_value(version).unwrap(), serde_json::from_value(info).unwrap());
-            let checks = judge(&Ok(Engine { version, info }));
+            let checks = judge(&Ok(Engine { version, info }), Distribution::Debian, selinux::Mode::Enforcing);
             checks.iter().find(|check| check.code == code).expect(code).assert(status, words);
         }
     }
@@ -266,7 +301,36 @@ mod tests {
             (Unreachable::Remote, Failure, "unset DOCKER_HOST"),
             (Unreachable::Denied, Status::Skipped, "needs root"),
         ] {
-            judge(&Err(error))[0].assert(status, words);
+            unreachable(&error, Distribution::Debian).assert(status, words);
         }
+    }
+
+    #[test]
+    fn docker_is_installed_with_the_package_manager_of_the_distribution() {
+        let rhel = Distribution::Rhel { release: Some(9) };
+        for (distribution, words) in [
+            (Distribution::Ubuntu, "apt install docker.io"),
+            (rhel, "dnf install --allowerasing docker-ce"),
+            (Distribution::Fedora, "engine/install/fedora/"),
+            (Distribution::Suse, "zypper install docker"),
+            (Distribution::Other, "from your distribution"),
+        ] {
+            unreachable(&Unreachable::NotInstalled, distribution).assert(Failure, words);
+        }
+        unreachable(&Unreachable::PodmanCommand, rhel)
+            .assert(Failure, "Remove the package podman-docker. Add Docker's");
+        let down = Unreachable::Down { socket: "/s".into(), reason: "refused".into() };
+        unreachable(&down, rhel).assert(Failure, "kernel-modules-extra-$(uname -r)");
+    }
+
+    #[test]
+    fn podmans_wrapper_is_told_from_dockers_command() {
+        let dir = tempfile::tempdir().unwrap();
+        let command = dir.path().join("docker");
+        assert!(!is_podman_script(&command));
+        std::fs::write(&command, "#!/bin/sh\nexec /usr/bin/podman \"$@\"\n").unwrap();
+        assert!(is_podman_script(&command));
+        std::fs::write(&command, "podman".repeat(1000)).unwrap();
+        assert!(!is_podman_script(&command));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use distribution::{Distribution, Package};
 use router::kernel::Router;
 
 use super::check::Check;
@@ -44,7 +45,7 @@ fn judge_cgroups(version: u8, [memory, cpu, pids]: [bool; 3], pi_file: Option<&s
         let remedy = match pi_file {
             Some(file) if name == "memory" => {
                 format!(
-                    "Enable it and reboot:\n  sed -i '1 s/$/ cgroup_enable=memory cgroup_memory=1/' {file}\n  reboot"
+                    "Enable it and reboot:\n  sed -i '1 s/\\s*$/ cgroup_enable=memory cgroup_memory=1/' {file}\n  reboot"
                 )
             }
             _ => format!(
@@ -72,12 +73,13 @@ pub async fn network() -> Vec<Check> {
     let release = probe::read("/proc/sys/kernel/osrelease");
     let modules = Path::new("/lib/modules");
     let is_replaced = modules.exists() && !modules.join(release.trim()).exists();
+    let distribution = Distribution::detect();
     match missing {
         Ok(missing) if missing.is_empty() => vec![
             Check::ok("kernel.network", format!("Linux {} has veth, VXLAN and nftables.", release.trim())),
-            judge_modules(has_socket_match.unwrap_or(true), Path::new("/dev/loop-control").exists()),
+            judge_modules(has_socket_match.unwrap_or(true), Path::new("/dev/loop-control").exists(), distribution),
         ],
-        Ok(missing) => vec![judge_missing(&missing, is_replaced)],
+        Ok(missing) => vec![judge_missing(&missing, is_replaced, distribution)],
         Err(reason) => vec![Check::skipped("kernel.network", reason)],
     }
 }
@@ -95,20 +97,30 @@ pub async fn drbd() -> Check {
 }
 
 /// `is_replaced`: the modules of the running kernel are gone, as after an upgrade without a reboot.
-fn judge_missing(missing: &[String], is_replaced: bool) -> Check {
-    let reboot =
-        if is_replaced { "\nThe running kernel has no modules in /lib/modules: reboot after an upgrade." } else { "" };
-    Failure.check(
-        "kernel.network",
-        format!("The pod network cannot work: {}.", missing.join("; ")),
-        format!(
-            "Install the programs and load the modules:\n  apt install iproute2 nftables\n  modprobe -a veth vxlan nf_tables \
-             nft_chain_nat nft_nat nft_reject_ipv4 nft_numgen\nUbuntu has some of them in linux-modules-extra-$(uname -r).{reboot}"
-        ),
-    )
+fn judge_missing(missing: &[String], is_replaced: bool, distribution: Distribution) -> Check {
+    let packages = [Package::Iproute, Package::Nftables].map(|package| distribution.name_of(package));
+    let mut remedy = match distribution.install_command(&packages) {
+        Some(command) => format!("Install the programs and load the modules:\n  {command}"),
+        None => format!("Install {}, and load the modules:", packages.join(" and ")),
+    };
+    remedy += "\n  modprobe -a veth vxlan nf_tables nft_chain_nat nft_nat nft_reject_ipv4 nft_numgen";
+    remedy += &extra_modules(distribution);
+    if distribution == (Distribution::Rhel { release: Some(8) }) {
+        remedy += "\nRHEL 8 has Linux 4.18 with backports. If its latest update fails too, use release 9 for nodes.";
+    }
+    if is_replaced {
+        remedy += "\nThe running kernel has no modules in /lib/modules: reboot after an upgrade.";
+    }
+    Failure.check("kernel.network", format!("The pod network cannot work: {}.", missing.join("; ")), remedy)
 }
 
-fn judge_modules(has_socket_match: bool, has_loop_devices: bool) -> Check {
+/// The line of a remedy that names the distribution's package of further modules; empty if it has none.
+fn extra_modules(distribution: Distribution) -> String {
+    let line = |package| format!("\nIf a module is not found, install {package}.");
+    distribution.extra_modules().map(line).unwrap_or_default()
+}
+
+fn judge_modules(has_socket_match: bool, has_loop_devices: bool, distribution: Distribution) -> Check {
     let optional = [
         (has_socket_match, "nft_socket nft_fib_ipv4 nft_hash", "pods have no DNS while their node's agent restarts"),
         (has_loop_devices, "loop", "volumes with a size limit cannot be mounted"),
@@ -119,11 +131,14 @@ fn judge_modules(has_socket_match: bool, has_loop_devices: bool) -> Check {
         return Check::ok("kernel.modules", "nft_socket, nft_fib_ipv4, nft_hash and loop are available.");
     }
     let message = format!("Kernel modules are missing: {}.", effects.join("; "));
-    Warning.check("kernel.modules", message, format!("Load them:\n  modprobe -a {}", modules.join(" ")))
+    let remedy = format!("Load them:\n  modprobe -a {}{}", modules.join(" "), extra_modules(distribution));
+    Warning.check("kernel.modules", message, remedy)
 }
 
 #[cfg(test)]
 mod tests {
+    use distribution::Distribution::{Debian, Other, Rhel, Ubuntu};
+
     use super::super::check::Status;
     use super::*;
 
@@ -145,10 +160,24 @@ mod tests {
 
     #[test]
     fn required_modules_fail_and_optional_ones_warn() {
-        judge_missing(&["no VXLAN".to_owned()], false).assert(Failure, "no VXLAN");
-        judge_missing(&["no VXLAN".to_owned()], true).assert(Failure, "reboot");
-        judge_modules(true, true).assert(Status::Ok, "loop");
-        judge_modules(true, false).assert(Warning, "modprobe -a loop");
-        judge_modules(false, false).assert(Warning, "modprobe -a nft_socket nft_fib_ipv4 nft_hash loop");
+        judge_missing(&["no VXLAN".to_owned()], false, Debian).assert(Failure, "no VXLAN");
+        judge_missing(&["no VXLAN".to_owned()], true, Debian).assert(Failure, "reboot");
+        judge_modules(true, true, Debian).assert(Status::Ok, "loop");
+        judge_modules(true, false, Debian).assert(Warning, "modprobe -a loop");
+        judge_modules(false, false, Debian).assert(Warning, "modprobe -a nft_socket nft_fib_ipv4 nft_hash loop");
+    }
+
+    #[test]
+    fn remedies_name_the_packages_of_the_distribution() {
+        for (distribution, words) in [
+            (Debian, "apt install iproute2 nftables"),
+            (Ubuntu, "linux-modules-extra-$(uname -r)"),
+            (Rhel { release: Some(9) }, "dnf install iproute nftables"),
+            (Rhel { release: Some(9) }, "kernel-modules-extra-$(uname -r)"),
+            (Rhel { release: Some(8) }, "Linux 4.18"),
+            (Other, "Install iproute2 and nftables, and load"),
+        ] {
+            judge_missing(&["no VXLAN".to_owned()], false, distribution).assert(Failure, words);
+        }
     }
 }

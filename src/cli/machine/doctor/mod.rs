@@ -16,11 +16,13 @@ mod live_restore;
 mod members;
 mod ports;
 mod probe;
+mod selinux;
 mod system;
 mod target;
 
 use std::path::Path;
 
+use distribution::Distribution;
 use runtime::docker::DEFAULT_SOCKET;
 
 use crate::Error;
@@ -109,7 +111,8 @@ async fn check_engine(target: &Target, host: &str) -> Vec<Check> {
     }
     let engine = engine::probe(host).await;
     let info = engine.as_ref().ok().map(|engine| &engine.info);
-    let mut checks = [engine::judge(&engine), kernel::cgroups(info), vec![kernel::drbd().await]].concat();
+    let verdicts = engine::judge(&engine, Distribution::detect(), selinux::Mode::probe());
+    let mut checks = [verdicts, kernel::cgroups(info), vec![kernel::drbd().await]].concat();
     if let Some(info) = info {
         checks.push(disk::space("disk.engine", Path::new(&info.docker_root_dir)).await);
         if let Some(dir) = info.image_dir().await {

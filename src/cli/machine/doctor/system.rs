@@ -4,14 +4,15 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+use distribution::Distribution;
 use health::capacity::describe_capacity;
 use master::memory::{Budget, usable_bytes};
 
 use super::args::Role;
 use super::check::Check;
 use super::check::Status::{Failure, Warning};
-use super::probe;
 use super::target::Target;
+use super::{probe, selinux};
 use crate::machine::systemd::{self, UnitState};
 use crate::machine::{self, program};
 
@@ -62,7 +63,8 @@ pub async fn check(target: &Target, units: &Units) -> Vec<Check> {
         checks.push(master_memory(budget, target.master.as_ref().and_then(|file| file.state_mib_max)));
     }
     let answer = program::run("timedatectl", &["show", "--property=NTPSynchronized", "--value"], CLOCK_DEADLINE).await;
-    checks.push(clock(answer.as_deref().ok()));
+    checks.push(clock(answer.as_deref().ok(), Distribution::detect()));
+    checks.push(selinux::judge(selinux::Mode::probe()));
     checks
 }
 
@@ -167,13 +169,17 @@ fn master_memory(budget: Budget, state_mib_max: Option<u64>) -> Check {
     }
 }
 
-fn clock(synchronized: Option<&str>) -> Check {
+fn clock(synchronized: Option<&str>, distribution: Distribution) -> Check {
+    let client = match distribution {
+        Distribution::Debian | Distribution::Ubuntu => "systemd-timesyncd or chrony",
+        _ => "chrony",
+    };
     match synchronized.map(str::trim) {
         Some("yes") => Check::ok("clock.sync", "The clock is synchronized."),
         Some("no") => Warning.check(
             "clock.sync",
             "The clock is not synchronized; certificates and tokens depend on it.",
-            "Install an NTP client (systemd-timesyncd or chrony), then:\n  timedatectl set-ntp true",
+            format!("Install an NTP client ({client}), then:\n  timedatectl set-ntp true"),
         ),
         _ => Check::skipped("clock.sync", "timedatectl is not available"),
     }
@@ -231,8 +237,8 @@ mod tests {
         memory("MemTotal: 1048576 kB\nMemAvailable:  102400 kB\n").assert(Warning, "100 MiB of 1024 MiB");
         memory("MemTotal: 1048576 kB\nMemAvailable:  524288 kB\n").assert(Status::Ok, "512 MiB");
         memory("").assert(Status::Skipped, "meminfo");
-        clock(Some("yes\n")).assert(Status::Ok, "synchronized");
-        clock(Some("no\n")).assert(Warning, "set-ntp");
-        clock(None).assert(Status::Skipped, "timedatectl");
+        clock(Some("yes\n"), Distribution::Debian).assert(Status::Ok, "synchronized");
+        clock(Some("no\n"), Distribution::Fedora).assert(Warning, "(chrony)");
+        clock(None, Distribution::Debian).assert(Status::Skipped, "timedatectl");
     }
 }

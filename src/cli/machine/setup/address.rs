@@ -16,6 +16,18 @@ const DNS_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Finds the only address that other machines can use.
 pub fn discover() -> Result<IpAddr, String> {
+    choose(assigned()?)
+}
+
+/// The interface that has an address.
+pub fn interface_of(address: IpAddr) -> Option<String> {
+    let (_, label) = assigned().ok()?.into_iter().find(|(own, _)| *own == address)?;
+    // A further address may have a label such as eth0:1.
+    label.split(':').next().map(str::to_owned)
+}
+
+/// The addresses of the interfaces that are up, each with its interface. Loopback is left out.
+fn assigned() -> Result<Vec<(IpAddr, String)>, String> {
     let all = nix::ifaddrs::getifaddrs().map_err(|error| format!("failed to list network interfaces: {error}"))?;
     let up = all.filter(|it| it.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING));
     let assigned = up.filter(|it| !it.flags.contains(InterfaceFlags::IFF_LOOPBACK)).filter_map(|it| {
@@ -23,7 +35,7 @@ pub fn discover() -> Result<IpAddr, String> {
         let ipv4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
         Some((ipv4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))?, it.interface_name))
     });
-    choose(assigned.collect())
+    Ok(assigned.collect())
 }
 
 fn choose(mut candidates: Vec<(IpAddr, String)>) -> Result<IpAddr, String> {

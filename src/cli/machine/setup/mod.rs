@@ -4,7 +4,7 @@
 //! start the unit. Every step is skipped if its result exists, so a repeated command completes an interrupted one, and a
 //! refused join leaves neither a configuration file nor a service behind.
 
-mod address;
+pub(crate) mod address;
 #[path = "../../commands/args/setup.rs"]
 pub mod args;
 mod config_files;

@@ -67,7 +67,7 @@ async fn dead_nfs_server_blocks_only_the_pod_that_mounts_it() {
     let has_helper = ["/sbin/mount.nfs", "/usr/sbin/mount.nfs"].iter().any(|path| Path::new(path).exists());
     if !has_helper {
         cluster.put("/api/v1/namespaces/ns/pods/new", on_nfs("new"));
-        told(&cluster, "install nfs-common").await;
+        told(&cluster, "which provides mount.nfs").await;
     }
     agent.stop().await;
 }

@@ -1,5 +1,6 @@
 //! Errors of a node's router.
 
+use distribution::{Distribution, Module};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
@@ -12,8 +13,8 @@ pub enum Error {
     Missing {
         /// Its name.
         program: &'static str,
-        /// The package that most distributions have it in.
-        package: &'static str,
+        /// The package that has it in this machine's distribution.
+        package: String,
     },
     /// A program did not do what it was told.
     #[error("{program} failed in {place}: {said}")]
@@ -112,7 +113,10 @@ pub enum Error {
     #[error("the node has no WireGuard key: install the package wireguard-tools, and see the agent's log")]
     NoKey,
     /// The kernel cannot create a WireGuard link.
-    #[error("failed to create a WireGuard link ({0}): this requires the kernel module wireguard (modprobe wireguard)")]
+    #[error(
+        "failed to create a WireGuard link ({0}): this requires the kernel module wireguard ({remedy})",
+        remedy = Distribution::detect().module_remedy(Module::WireGuard)
+    )]
     NoWireGuard(String),
     /// Something else on the machine has WireGuard's port.
     #[error(

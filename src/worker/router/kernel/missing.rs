@@ -1,6 +1,6 @@
 //! What a machine needs for a router, tried in a network namespace that ends with the trial.
 
-use super::{Error, settings};
+use super::{Error, programs, settings};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::Uid;
 use std::io::{self, Write};
@@ -41,8 +41,7 @@ pub(super) fn ipv6_missing() -> Option<String> {
 
 /// Why this machine cannot encrypt; `None` if it can.
 pub(super) fn wireguard_missing() -> Option<String> {
-    let program =
-        tried("wg", &["--version"], "").err().map(|_| Error::Missing { program: "wg", package: "wireguard-tools" });
+    let program = tried("wg", &["--version"], "").err().map(|_| programs::missing("wg"));
     let link = try_isolated("ip", &["-batch", "-"], WIREGUARD.to_owned()).err();
     let errors = program.into_iter().chain(link.map(|error| Error::NoWireGuard(error.to_string())));
     errors.map(|error| error.to_string()).reduce(|all, next| format!("{all}; {next}"))
@@ -68,11 +67,9 @@ pub(super) fn missing() -> Vec<String> {
     if !Uid::effective().is_root() {
         return vec!["the agent does not run as root, which network namespaces need: start it with sudo".to_owned()];
     }
-    let programs = [("ip", "-V", "iproute2"), ("bridge", "-V", "iproute2"), ("nft", "-v", "nftables")];
-    let absent = programs.into_iter().filter(|(program, version, _)| tried(program, &[*version], "").is_err());
-    let absent: Vec<String> = absent
-        .map(|(program, _, package)| format!("the program {program} is missing: install the package {package}"))
-        .collect();
+    let needed = [("ip", "-V"), ("bridge", "-V"), ("nft", "-v")];
+    let absent = needed.into_iter().filter(|(program, version)| tried(program, &[*version], "").is_err());
+    let absent: Vec<String> = absent.map(|(program, _)| programs::missing(program).to_string()).collect();
     if !absent.is_empty() {
         return absent;
     }

@@ -1,6 +1,7 @@
 //! Network namespaces, and the programs `ip`, `bridge`, `nft`, `iptables` and `wg` run in them with their commands as text.
 
 use super::{Error, HOST};
+use distribution::{Distribution, Package};
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;
 use std::io;
@@ -72,7 +73,7 @@ pub(super) async fn run(
         Some(path) => inside(path, move || command.spawn()).await?,
     };
     let mut child = started.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Error::Missing { program, package: package(program) },
+        io::ErrorKind::NotFound => missing(program),
         _ => failure(program, namespace, error.to_string()),
     })?;
     let input = child.stdin.take();
@@ -151,13 +152,15 @@ pub(super) fn place(namespace: Option<&Path>) -> String {
     namespace.map_or_else(|| "the host's network namespace".to_owned(), |path| path.display().to_string())
 }
 
-fn package(program: &str) -> &'static str {
-    match program {
-        "nft" => "nftables",
-        "wg" => "wireguard-tools",
-        "iptables" | "iptables-restore" | "ip6tables" | "ip6tables-restore" => "iptables",
-        _ => "iproute2",
-    }
+/// The error for a program that is not installed.
+pub(super) fn missing(program: &'static str) -> Error {
+    let package = match program {
+        "nft" => Package::Nftables,
+        "wg" => Package::WireGuard,
+        "iptables" | "iptables-restore" | "ip6tables" | "ip6tables-restore" => Package::Iptables,
+        _ => Package::Iproute,
+    };
+    Error::Missing { program, package: Distribution::detect().describe(package) }
 }
 
 #[cfg(test)]

@@ -144,7 +144,7 @@ impl LocalVolumes {
         let reason = if volume.is_block {
             "snapshots of block volumes need volumesDir on XFS or btrfs"
         } else if mapper::is_available() {
-            "its volume was mounted without device-mapper; install dmsetup, and stop all its pods once"
+            "its volume was mounted without device-mapper; install the program dmsetup, and stop all its pods once"
         } else {
             "its node has neither device-mapper nor volumesDir on XFS or btrfs"
         };

@@ -1,7 +1,11 @@
 //! Checks of the host's firewall (ufw, iptables, firewalld, nftables), with the commands that open Barque's ports.
 
+mod firewalld;
 mod rules;
 
+use std::net::SocketAddr;
+
+use distribution::Distribution::{self, Debian, Fedora, Other, Rhel, Suse, Ubuntu};
 use router::encryption;
 use serde::Deserialize;
 use serde_json::Value;
@@ -11,10 +15,14 @@ use super::check::Status::Warning;
 use super::ports;
 use super::probe::DEADLINE;
 use super::target::Target;
+use crate::machine::setup::address;
 use crate::machine::{self, program};
+use firewalld::Firewalld;
 use rules::{Packet, Table};
 
 const WIREGUARD: Packet = Packet::Port("udp", encryption::PORT);
+/// The chain that firewalld has only with `StrictForwardPorts=yes`.
+const STRICT_FORWARD_CHAIN: &str = "filter_FORWARD_dnat";
 
 /// A chain as `nft -j list chains` describes it.
 #[derive(Debug, Deserialize)]
@@ -41,18 +49,29 @@ pub async fn check(target: &Target) -> Vec<Check> {
         return vec![Check::needs_root("firewall")];
     }
     let needed = needed(target, ports::is_udp_bound(encryption::PORT));
-    // A firewall whose program is missing or fails is not in use.
-    let (iptables, zones, chains) = tokio::join!(
+    let distribution = Distribution::detect();
+    // A firewall whose program is missing or fails is not in use, unless its rules are loaded.
+    let (iptables, firewalld, listing) = tokio::join!(
         program::run("iptables", &["-w", "2", "-S"], DEADLINE),
-        program::run("firewall-cmd", &["--list-all-zones"], DEADLINE),
-        nftables_chains(),
+        Box::pin(Firewalld::probe()),
+        nft(&["-j", "list", "chains"]),
     );
-    let mut checks: Vec<Check> = match (zones, iptables) {
-        (Ok(zones), _) => Vec::from_iter(judge_firewalld(&zones, &needed)),
-        (_, Ok(listing)) => Vec::from_iter(judge_iptables(&listing, &needed)),
-        _ => Vec::new(),
-    };
-    checks.extend(chains.iter().filter_map(|(chain, table)| judge_nftables(chain, table, &needed)));
+    let chains: Vec<&Value> = listing["nftables"].as_array().into_iter().flatten().map(|item| &item["chain"]).collect();
+    let of_firewalld: Vec<&Value> = chains.iter().copied().filter(|chain| chain["table"] == "firewalld").collect();
+    let mut checks = Vec::new();
+    match (firewalld, iptables) {
+        (Ok(firewalld), _) => checks.extend(firewalld.judge(interface(target).as_deref(), &needed)),
+        (Err(error), _) if !of_firewalld.is_empty() => checks.push(Check::skipped("firewall.firewalld", error)),
+        (Err(_), Ok(rules)) => checks.extend(judge_iptables(&rules, &needed, distribution)),
+        (Err(_), Err(_)) => {}
+    }
+    if needed.contains(&Packet::Pod) && of_firewalld.iter().any(|chain| chain["name"] == STRICT_FORWARD_CHAIN) {
+        checks.push(firewalld::strict_forwarding());
+    }
+    for chain in chains.into_iter().filter_map(|chain| BaseChain::deserialize(chain).ok()).filter(BaseChain::is_users) {
+        let table = Table::from_nftables(&nft(&["-j", "list", "table", &chain.family, &chain.table]).await);
+        checks.extend(judge_nftables(&chain, &table, &needed, distribution));
+    }
     if checks.is_empty() {
         checks.push(Check::ok("firewall", "No rule on this machine was found to block Barque's ports."));
     }
@@ -67,19 +86,16 @@ fn needed(target: &Target, is_encrypting: bool) -> Vec<Packet> {
     listeners.map(|listener| Packet::Port("tcp", listener.address.port())).chain(pods).chain(wireguard).collect()
 }
 
-async fn nftables_chains() -> Vec<(BaseChain, Table)> {
-    let list = async |args: &[&str]| {
-        serde_json::from_str::<Value>(&program::run("nft", args, DEADLINE).await.unwrap_or_default())
-            .unwrap_or_default()
-    };
-    let listing = list(&["-j", "list", "chains"]).await;
-    let items = listing["nftables"].as_array().into_iter().flatten();
-    let mut chains = Vec::new();
-    for chain in items.filter_map(|item| BaseChain::deserialize(&item["chain"]).ok()).filter(BaseChain::is_users) {
-        let table = Table::from_nftables(&list(&["-j", "list", "table", &chain.family, &chain.table]).await);
-        chains.push((chain, table));
-    }
-    chains
+/// The interface through which other machines reach this one, if that is known.
+fn interface(target: &Target) -> Option<String> {
+    let advertised = target.master.as_ref().and_then(|file| file.peers.advertise.as_ref()?.parse::<SocketAddr>().ok());
+    let configured = target.addresses.first().copied().or(advertised.map(|address| address.ip()));
+    address::interface_of(configured.or_else(|| address::discover().ok())?)
+}
+
+/// The JSON that `nft` prints; null if it fails.
+async fn nft(args: &[&str]) -> Value {
+    serde_json::from_str(&program::run("nft", args, DEADLINE).await.unwrap_or_default()).unwrap_or_default()
 }
 
 /// The warning about `blocked` packets, if there are any; `open` gives the commands for each.
@@ -91,15 +107,20 @@ fn warn(firewall: &str, name: &str, blocked: &[Packet], open: impl Fn(Packet) ->
     let list = blocked.iter().map(describe).collect::<Vec<_>>().join(", ");
     let commands: String = blocked.iter().map(|packet| format!("\n  {}", open(*packet))).collect();
     let mut remedy = format!("Allow it (on a public network, from the cluster's machines only):{commands}{last}");
-    if blocked.iter().any(|packet| matches!(packet, Packet::Port("udp", _))) && !blocked.contains(&WIREGUARD) {
+    let blocks_tunnel = blocked.iter().any(|packet| matches!(packet, Packet::Port("udp", _)));
+    if blocks_tunnel && !blocked.contains(&WIREGUARD) {
         remedy += &format!("\n`barque net encryption enable` also needs {}.", describe(&WIREGUARD));
+    }
+    if blocks_tunnel {
+        let ports = replica_model::api::PORTS;
+        remedy += &format!("\nReplicated volumes also need {}-{}/tcp.", ports.start(), ports.end());
     }
     (!blocked.is_empty())
         .then(|| Warning.check(format!("firewall.{firewall}"), format!("{name} blocks {list}."), remedy))
 }
 
 /// Only TCP ports matter: the agent adds its own iptables rules for pods, VXLAN and WireGuard.
-fn judge_iptables(listing: &str, needed: &[Packet]) -> Option<Check> {
+fn judge_iptables(listing: &str, needed: &[Packet], distribution: Distribution) -> Option<Check> {
     let table = Table::from_iptables(listing);
     let tcp = needed.iter().copied().filter(|packet| matches!(packet, Packet::Port("tcp", _)));
     let blocked: Vec<Packet> = tcp.filter(|packet| table.drops("INPUT", *packet)).collect();
@@ -113,10 +134,15 @@ fn judge_iptables(listing: &str, needed: &[Packet]) -> Option<Check> {
     if is_ufw {
         return warn("ufw", "ufw", &blocked, open, "");
     }
-    warn("iptables", "iptables", &blocked, open, "\nThen save the rules, for example with `netfilter-persistent save`.")
+    let last = match distribution {
+        Debian | Ubuntu => "\nThen save the rules, for example with `netfilter-persistent save`.",
+        Rhel { .. } | Fedora => "\nThen add the same rules to /etc/sysconfig/iptables.",
+        Suse | Other => "\nThen add the same rules to those that are loaded at boot.",
+    };
+    warn("iptables", "iptables", &blocked, open, last)
 }
 
-fn judge_nftables(chain: &BaseChain, table: &Table, needed: &[Packet]) -> Option<Check> {
+fn judge_nftables(chain: &BaseChain, table: &Table, needed: &[Packet], distribution: Distribution) -> Option<Check> {
     let is_input = chain.hook == "input";
     let relevant = needed.iter().copied().filter(|packet| is_input || *packet == Packet::Pod);
     let blocked: Vec<Packet> = relevant.filter(|packet| table.drops(&chain.name, *packet)).collect();
@@ -128,64 +154,12 @@ fn judge_nftables(chain: &BaseChain, table: &Table, needed: &[Packet]) -> Option
             ["iifname", "oifname"].map(|key| format!("nft insert rule {place} {key} '\"bq*\"' accept")).join("\n  ")
         }
     };
-    let last = "\nThen add the same rules to /etc/nftables.conf.";
+    let last = match distribution {
+        Debian | Ubuntu => "\nThen add the same rules to /etc/nftables.conf.",
+        Rhel { .. } | Fedora => "\nThen add the same rules to a file that /etc/sysconfig/nftables.conf includes.",
+        Suse | Other => "\nThen add the same rules to those that are loaded at boot.",
+    };
     warn("nftables", &format!("The nftables chain {place}"), &blocked, open, last)
-}
-
-/// A zone in the output of `firewall-cmd --list-all-zones`.
-struct Zone<'a>(&'a str);
-
-impl<'a> Zone<'a> {
-    fn name(&self) -> &'a str {
-        self.0.split_whitespace().next().unwrap_or_default()
-    }
-
-    fn values(&self, key: &str) -> Vec<&'a str> {
-        let line = self.0.lines().find_map(|line| line.trim().strip_prefix(key)?.strip_prefix(':'));
-        line.unwrap_or_default().split_whitespace().collect()
-    }
-
-    fn has_router(&self) -> bool {
-        self.values("interfaces").iter().any(|name| name.starts_with("bq"))
-    }
-
-    /// Whether traffic from other machines is assigned to it.
-    fn is_external(&self) -> bool {
-        let has_link = self.values("interfaces").iter().any(|name| !name.starts_with("bq"));
-        self.name() != "docker" && (has_link || !self.values("sources").is_empty())
-    }
-
-    fn allows(&self, protocol: &str, port: u16) -> bool {
-        let covers = |entry: &&str| {
-            let Some((range, _)) = entry.split_once('/').filter(|(_, it)| *it == protocol) else { return false };
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            first.parse().is_ok_and(|first: u16| first <= port) && last.parse().is_ok_and(|last: u16| port <= last)
-        };
-        let in_rich_rule = format!("port=\"{port}\" protocol=\"{protocol}\" accept");
-        self.values("target") == ["ACCEPT"] || self.values("ports").iter().any(covers) || self.0.contains(&in_rich_rule)
-    }
-}
-
-fn judge_firewalld(listing: &str, needed: &[Packet]) -> Option<Check> {
-    let zones: Vec<Zone> = listing.split("\n\n").map(str::trim).map(Zone).collect();
-    let mut external: Vec<&Zone> = zones.iter().filter(|zone| zone.is_external()).collect();
-    // Interfaces without a zone are in the default zone, which firewalld marks only since version 2.
-    let marked = zones.iter().find(|zone| zone.0.lines().next().is_some_and(|head| head.contains("(default")));
-    let with_link = external.iter().find(|zone| !zone.values("interfaces").is_empty()).map(|zone| zone.name());
-    if with_link.is_none() {
-        external.extend(marked.or_else(|| zones.iter().find(|zone| zone.name() == "public")));
-    }
-    let is_blocked = |packet: &Packet| match *packet {
-        Packet::Port(protocol, port) => !external.iter().any(|zone| zone.allows(protocol, port)),
-        Packet::Pod => !zones.iter().any(Zone::has_router),
-    };
-    let blocked: Vec<Packet> = needed.iter().copied().filter(is_blocked).collect();
-    let zone = with_link.map(|name| format!(" --zone={name}")).unwrap_or_default();
-    let open = |packet| match packet {
-        Packet::Port(protocol, port) => format!("firewall-cmd --permanent{zone} --add-port={port}/{protocol}"),
-        Packet::Pod => "firewall-cmd --permanent --zone=trusted --add-interface=bq+".to_owned(),
-    };
-    warn("firewalld", "firewalld", &blocked, open, "\n  firewall-cmd --reload")
 }
 
 #[cfg(test)]
@@ -197,42 +171,38 @@ mod tests {
 
     #[test]
     fn ufw_and_iptables_get_their_own_commands() {
-        assert_eq!(judge_iptables("-P INPUT ACCEPT\n-A INPUT -j ufw-before-input\n", &NEEDED), None);
+        assert_eq!(judge_iptables("-P INPUT ACCEPT\n-A INPUT -j ufw-before-input\n", &NEEDED, Debian), None);
         let ufw =
             "-P INPUT DROP\n-A INPUT -j ufw-before-input\n-A ufw-before-input -p tcp -m tcp --dport 6443 -j ACCEPT\n";
-        let check = judge_iptables(ufw, &NEEDED).unwrap();
+        let check = judge_iptables(ufw, &NEEDED, Debian).unwrap();
         check.assert(Warning, "ufw allow 10250/tcp");
         assert_eq!(check.message, "ufw blocks 10250/tcp.");
-        judge_iptables("-P INPUT DROP\n", &NEEDED).unwrap().assert(Warning, "iptables -I INPUT -p tcp --dport 6443");
+        judge_iptables("-P INPUT DROP\n", &NEEDED, Debian)
+            .unwrap()
+            .assert(Warning, "iptables -I INPUT -p tcp --dport 6443");
     }
 
     #[test]
     fn wireguard_port_must_be_open_only_while_encryption_is_on() {
         let node = Target { vxlan_port: Some(4789), ..Target::default() };
-        let judge = |ports: &str, is_encrypting| {
-            let zones = format!("public (default)\n  ports: {ports}\n\ntrusted\n  interfaces: bq+\n");
-            judge_firewalld(&zones, &needed(&node, is_encrypting))
-        };
-        judge("", false).unwrap().assert(Warning, "`barque net encryption enable` also needs 51871/udp.");
-        assert_eq!(judge("4789/udp", false), None);
-        judge("4789/udp", true).unwrap().assert(Warning, "--add-port=51871/udp");
-        assert_eq!(judge("4789/udp 51871/udp", true), None);
+        assert_eq!(needed(&node, false), [Packet::Port("udp", 4789), Packet::Pod]);
+        assert_eq!(needed(&node, true), [Packet::Port("udp", 4789), Packet::Pod, WIREGUARD]);
+        let check = warn("test", "It", &needed(&node, false), |_| String::new(), "").unwrap();
+        check.assert(Warning, "`barque net encryption enable` also needs 51871/udp.");
         assert_eq!(needed(&Target::default(), true), []);
     }
 
     #[test]
-    fn firewalld_check_uses_the_zone_of_the_machines_interface() {
-        let zones = |ports: &str, trusted: &str| {
-            format!(
-                "docker (active)\n  target: ACCEPT\n  interfaces: docker0\n\ninternal (active)\n  target: default\n  interfaces: eth0\n  \
-                 ports: {ports}\n\npublic (default)\n  target: default\n  ports: 10250/tcp\n\ntrusted\n  target: ACCEPT\n  \
-                 interfaces: {trusted}\n  sources: \n"
-            )
-        };
-        let check = judge_firewalld(&zones("6443/tcp 4789/tcp", ""), &NEEDED).unwrap();
-        check.assert(Warning, "firewall-cmd --permanent --zone=internal --add-port=10250/tcp");
-        assert_eq!(check.message, "firewalld blocks 10250/tcp, 4789/udp, traffic of pods.");
-        assert_eq!(judge_firewalld(&zones("6000-11000/tcp 4789/udp", "bq+"), &NEEDED), None);
-        assert_eq!(judge_firewalld("public (default)\n  ports: 6443/tcp\n", &NEEDED[..1]), None);
+    fn rules_are_saved_where_the_distribution_keeps_them() {
+        let chain = BaseChain { family: "inet".into(), table: "t".into(), name: "in".into(), hook: "input".into() };
+        let table = Table::from_iptables("-P in DROP\n");
+        for (distribution, iptables, nftables) in [
+            (Debian, "netfilter-persistent save", "/etc/nftables.conf"),
+            (Fedora, "/etc/sysconfig/iptables", "/etc/sysconfig/nftables.conf"),
+            (Other, "loaded at boot", "loaded at boot"),
+        ] {
+            judge_iptables("-P INPUT DROP\n", &NEEDED, distribution).unwrap().assert(Warning, iptables);
+            judge_nftables(&chain, &table, &NEEDED, distribution).unwrap().assert(Warning, nftables);
+        }
     }
 }
