@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds a program for a platform that Barque is released for. Installs the toolchain if it is missing.
-#   cross.sh PLATFORM dev|release FILE
+#   cross.sh PLATFORM dev|release FILE   builds the program, and copies it to the file
+#   cross.sh PLATFORM crates FILE        writes the tree of the crates that the build compiles for the platform
 # The platforms of the whole program are linux-amd64 and linux-arm64. Those of the client are client-linux-amd64,
 # client-linux-arm64, client-macos-amd64, client-macos-arm64 and client-windows-amd64.
 set -euo pipefail
@@ -12,7 +13,7 @@ CHECKOUT=$(cd "$(dirname "$0")/../.." && pwd)
 . "$CHECKOUT/config/build/toolchains/rust.sh"
 
 usage() {
-  say "usage: cross.sh linux-ARCH|client-linux-ARCH|client-macos-ARCH|client-windows-amd64 dev|release FILE (ARCH: amd64 or arm64)"
+  say "usage: cross.sh linux-ARCH|client-linux-ARCH|client-macos-ARCH|client-windows-amd64 dev|release|crates FILE (ARCH: amd64 or arm64)"
   exit 2
 }
 
@@ -35,18 +36,24 @@ case "$PLATFORM" in
   client-*) PROGRAM=barque-client ;;
   *) usage ;;
 esac
-case "$PROFILE" in
-  dev) BUILT=$BUILD/target/$TARGET/debug/$PROGRAM ;;
-  release) BUILT=$BUILD/target/$TARGET/release/$PROGRAM ;;
-  *) usage ;;
-esac
-if [ "$SYSTEM" = windows ]; then BUILT+=.exe; fi
 
 # Cargo chooses the features of dependencies by the packages that are named. With both named, the two Linux programs share
 # every compiled crate.
 PACKAGES=(--package client_program)
 if [ "$SYSTEM" = linux ]; then PACKAGES+=(--package barque); fi
 [ -d "$CHECKOUT/src/cli/client_program" ] || PACKAGES=(--package barque) # TEMPORARY
+
+if [ "$PROFILE" = crates ]; then
+  cd "$CHECKOUT"
+  exec cargo tree --locked --target "$TARGET" "${PACKAGES[@]}" --edges normal,no-proc-macro --prefix depth --format ' {p}' >"$OUT"
+fi
+
+case "$PROFILE" in
+  dev) BUILT=$BUILD/target/$TARGET/debug/$PROGRAM ;;
+  release) BUILT=$BUILD/target/$TARGET/release/$PROGRAM ;;
+  *) usage ;;
+esac
+if [ "$SYSTEM" = windows ]; then BUILT+=.exe; fi
 
 # Panic messages and assertions name source files. Of several prefixes that match, the compilers use the last.
 hide_build_paths() {
@@ -78,7 +85,16 @@ hide_build_paths
 if [ "$PROGRAM" = barque ]; then "$CHECKOUT/config/build/rocksdb.sh" build "$LINUX_TOOLS"; fi
 
 mkdir -p "$(dirname "$OUT")"
-# The copy is made under the lock of the build tree, so no other checkout replaces the program first.
+DRAFT=$OUT.part
+trap 'rm -f "$DRAFT"' EXIT
+# The copy is made under the lock of the build tree, before another checkout can replace the program.
 # shellcheck disable=SC2016 # the inner shell expands them
-BUILT=$BUILT OUT=$OUT "$CHECKOUT/config/build/in_build_tree.sh" sh -ec '"$@"; cp "$BUILT" "$OUT.part"; mv "$OUT.part" "$OUT"' sh \
+BUILT=$BUILT DRAFT=$DRAFT "$CHECKOUT/config/build/in_build_tree.sh" sh -ec '"$@"; cp "$BUILT" "$DRAFT"' sh \
   cargo build --locked --profile "$PROFILE" --target "$TARGET" "${PACKAGES[@]}" --bin "$PROGRAM"
+
+# Cargo strips a release program itself, which leaves no names of functions for this check.
+if [ "$SYSTEM" = linux ] && [ "$PROFILE" = dev ]; then
+  if [[ $TARGET == aarch64-* ]]; then "$CHECKOUT/config/build/check_armv8.sh" "$LINUX_TOOLS-objdump" "$DRAFT"; fi
+  "$LINUX_TOOLS-strip" "$DRAFT"
+fi
+mv "$DRAFT" "$OUT"

@@ -93,6 +93,12 @@ build() {
   export CXX PARTS
   seq "$PARTS" | FLAGS_TEXT="${FLAGS[*]}" xargs -P "$(nproc)" -I PART bash -c \
     'set -euo pipefail; read -ra FLAGS <<<"$FLAGS_TEXT"; compile "$0" "$1" PART' "$sources" "$draft"
+  if [[ $TARGET == aarch64* ]]; then
+    # Linked first: objdump takes minutes for objects with a section for each function.
+    "$CXX" -shared -o "$draft/all.so" "$draft"/*.o
+    "$HERE/check_armv8.sh" "${TOOLS:+$TOOLS-}objdump" "$draft/all.so"
+    rm "$draft/all.so"
+  fi
   "${TOOLS:+$TOOLS-}ar" crs "$draft/librocksdb.a" "$draft"/*.o
   # The crate links `stdc++` by name, and the linker searches this folder first: so the program needs no libstdc++.so.
   [ -z "$TOOLS" ] || cp "$("$CXX" -print-file-name=libstdc++.a)" "$draft"

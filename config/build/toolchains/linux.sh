@@ -17,6 +17,7 @@ install_linux_toolchain() { # x86_64|aarch64
   done
 }
 
+# Also sets LINUX_TOOLS to the common beginning of the paths of gcc, strip and the other tools.
 use_toolchain() { # RUST_TARGET
   local machine=${1%%-*}
   local suffix=${1//-/_}
@@ -35,5 +36,5 @@ use_toolchain() { # RUST_TARGET
   # The clients get this too, because they share their compiled crates with the whole program.
   ROCKSDB_LIB_DIR=$("$CHECKOUT/config/build/rocksdb.sh" folder "$tools")
   export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
-  LINUX_TOOLS=$tools
+  export LINUX_TOOLS=$tools
 }
