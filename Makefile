@@ -32,7 +32,7 @@ endif
 RUNNABLE := $(if $(BARQUE_RELEASED),all(),not test(/^releases::mixed::/)) and not test(/^containers::private_engine::/)
 
 .PHONY: up down env build images docs reference test test-full lint check stress fuzz simulate chaos bench differential
-.PHONY: package test-docker test-package test-machines test-drbd test-replicas test-stories fields
+.PHONY: package release test-docker test-package test-platforms test-machines test-drbd test-replicas test-stories fields
 # The targets that install tools would compete for the lock of apt.
 .NOTPARALLEL:
 
@@ -100,6 +100,7 @@ phase-scripts:
 	$(CLIENTS)/ruff/bin/ruff check . && $(CLIENTS)/ruff/bin/ruff format --check --line-length 120 .
 	$(MYPY)/tests $(addprefix tests/tools/,check.py stress.py tiers.py timings.py) config/build/*.py \
 		tests/cluster/setup/*.py tests/kubelet/*.py tests/kubelet/scenarios/*.py
+	$(MYPY)/package config/package/*.py tests/package/*.py
 	$(MYPY)/control_plane tests/control_plane
 	$(MYPY)/machines tests/machines
 	MYPYPATH=tests/machines $(MYPY)/platforms tests/platforms
@@ -176,7 +177,7 @@ BUILD_MEASURED := cargo build --profile profiling $(PROGRAMS)
 MEASURED := $(TARGET)/profiling
 # Published figures come from the release program only.
 bench: export BARQUE_BENCH_OUT := $(BARQUE_BUILD)/plots
-# The packages of the development build are stripped, and compressed quickly.
+# The packages of the development build are compressed quickly.
 test-package: export BARQUE_PACKAGE_FAST := 1
 test-machines: export BARQUE_PACKAGE_FAST := deb
 endif
@@ -225,20 +226,38 @@ test-docker: tools-build tools-nextest tools-test-docker
 		tests/tools/private_docker.sh $$store $(NEXTEST) --offline $(DEFAULT_PACKAGES) --test-threads 1 -E "$(ON_PRIVATE_DOCKER)" $(FILTER) || \
 		failed=1; done; exit $${failed:-0}'
 
-# What people install, for Debian and as a tarball; the optimized program takes a while.
-package: tools-build tools-package
-	$(IN_TREE) sh -c '$(BUILD_RELEASE) && $(IN_CHECKOUT)' config/package/build.sh $(TARGET)/release/barque $(TARGET)/package
+# What people install: a .deb, an .rpm and a tarball of the portable program, for this machine's architecture or for ARCH=arm64 or amd64.
+MAKE_RELEASE := config/package/release.py
+package: tools-package
+	@$(MAKE_RELEASE) --packages-for '$(or $(ARCH),host)' '$(or $(OUT),$(TARGET)/package)'
+
+# The packages of both architectures, the clients, licenses, an SBOM and checksums. After an interruption it continues.
+release: tools-package
+	@$(MAKE_RELEASE) '$(or $(OUT),$(BARQUE_BUILD)/release)'
 
 # Tests get packages of their own, in $$packages: another make could replace the shared ones while they run.
-WITH_PACKAGES := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT && \
-	$(IN_TREE) sh -c '$(BUILD_TESTED) && $(IN_CHECKOUT)' config/package/build.sh $(TESTED)/barque "$$packages" &&
+WITH_FOLDER := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT &&
+ifeq ($(RELEASE),1)
+test-package test-machines: tools-package
+WITH_PACKAGES := $(WITH_FOLDER) $(MAKE_RELEASE) --packages-for host "$$packages" &&
+else
+# The development build comes from this machine's own toolchain, so it is not checked for portability.
+WITH_PACKAGES := $(WITH_FOLDER) \
+	$(IN_TREE) sh -c '$(BUILD_TESTED) && $(IN_CHECKOUT)' config/package/build.sh --native $(TESTED)/barque "$$packages" &&
+endif
+
+# The files of `make release` on other platforms, as root. Without RELEASE=1 they contain development builds. CASES selects.
+test-platforms: tools-package tools-test-platforms
+	@tests/platforms/run.py --list --cases '$(CASES)' >/dev/null
+	@$(WITH_FOLDER) $(MAKE_RELEASE) $(if $(filter 1,$(RELEASE)),,--profile dev) "$$packages" && \
+		tests/package/check_release.py "$$packages" && tests/platforms/run.py --cases '$(CASES)' "$$packages"
 
 # The packages on machines without a checkout: clean Debians in containers, with systemd.
-test-package: tools-build tools-package tools-test-package
+test-package: tools-build tools-test-package
 	@$(WITH_PACKAGES) tests/package/test.sh "$$packages"
 
 # The package on Debian 13 machines, as root: installation, restarts, reboots, power cuts, upgrades. CASES="reboot leave" selects.
-test-machines: tools-build tools-package tools-test-machines
+test-machines: tools-build tools-test-machines
 	@$(WITH_PACKAGES) tests/machines/run.py --cases '$(CASES)' "$$packages"/barque_*.deb
 
 # The scenarios of the simulator's model of DRBD on two guests with a real kernel, as root. CASES="paused" selects.

@@ -41,7 +41,6 @@ esac
 # every compiled crate.
 PACKAGES=(--package client_program)
 if [ "$SYSTEM" = linux ]; then PACKAGES+=(--package barque); fi
-[ -d "$CHECKOUT/src/cli/client_program" ] || PACKAGES=(--package barque) # TEMPORARY
 
 if [ "$PROFILE" = crates ]; then
   cd "$CHECKOUT"
@@ -75,7 +74,7 @@ hide_build_paths() {
 }
 
 # Settings for this machine, such as -Ctarget-cpu=native, must not reach a program for other machines.
-unset CARGO_ENCODED_RUSTFLAGS RUSTFLAGS CFLAGS CXXFLAGS
+unset CARGO_ENCODED_RUSTFLAGS RUSTFLAGS CFLAGS CXXFLAGS "${!CARGO_PROFILE_RELEASE_@}"
 
 use_rust "$TARGET"
 # shellcheck source=/dev/null
@@ -92,8 +91,7 @@ trap 'rm -f "$DRAFT"' EXIT
 BUILT=$BUILT DRAFT=$DRAFT "$CHECKOUT/config/build/in_build_tree.sh" sh -ec '"$@"; cp "$BUILT" "$DRAFT"' sh \
   cargo build --locked --profile "$PROFILE" --target "$TARGET" "${PACKAGES[@]}" --bin "$PROGRAM"
 
-# Cargo strips a release program itself, which leaves no names of functions for this check.
-if [ "$SYSTEM" = linux ] && [ "$PROFILE" = dev ]; then
+if [ "$SYSTEM" = linux ]; then
   if [[ $TARGET == aarch64-* ]]; then "$CHECKOUT/config/build/check_armv8.sh" "$LINUX_TOOLS-objdump" "$DRAFT"; fi
   "$LINUX_TOOLS-strip" "$DRAFT"
 fi

@@ -4,7 +4,7 @@
 #   install.sh up       kubectl, where none is on the PATH
 #   install.sh engine   a Docker engine, installed and running
 #   install.sh images   the packages for the images of the tutorial
-#   install.sh package  what makes packages
+#   install.sh package  what `make package` and `make release` need, but for the toolchains, which cross.sh installs
 set -euo pipefail
 
 RUST_MIN=1.95
@@ -42,7 +42,20 @@ build_tools() {
   for command in g++ make; do command -v "$command" >/dev/null || install g++ make; done
   command -v rsync >/dev/null || install rsync
   has_libclang || install libclang-dev
-  "$HERE/rocksdb.sh" build
+}
+
+package_tools() {
+  command -v dpkg-deb >/dev/null || install dpkg
+  command -v rpmbuild >/dev/null || install rpm
+  command -v python3 >/dev/null || install python3
+  if ! python3 -c 'import tomllib' 2>/dev/null; then
+    say "packages are made with Python 3.11 or newer: put such a python3 first on the PATH, then repeat"
+    exit 1
+  fi
+  if ! command -v micromamba >/dev/null; then
+    say "the compilers for portable programs come from conda-forge: install micromamba, then repeat"
+    exit 1
+  fi
 }
 
 up_tools() {
@@ -60,10 +73,10 @@ up_tools() {
 }
 
 case "${1:-}" in
-  build) build_tools ;;
+  build) build_tools; "$HERE/rocksdb.sh" build ;;
   up) up_tools ;;
   engine) start_engine ;;
   images) image_tools ;;
-  package) need_package dpkg-dev ;;
+  package) build_tools; package_tools ;;
   *) say "usage: install.sh build|up|engine|images|package"; exit 2 ;;
 esac

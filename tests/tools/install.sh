@@ -19,6 +19,7 @@ CANAILLE_VERSION=0.3.6
 KUBERNETES_VERSION=1.34.3
 NOMAD_VERSION=1.11.3
 TRAEFIK_VERSION=3.7.1
+CYCLONEDX_VERSION=11.14.0
 MINIO_VERSION=2025.01.20.14.49.07
 HERE=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=config/build/install_functions.sh
@@ -247,7 +248,19 @@ machine_tools() {
   fetch_backup_tools
 }
 
+# CycloneDX's own validator, for the SBOM.
+fetch_cyclonedx() {
+  local folder=$CLIENTS/cyclonedx
+  [ -e "$folder/.complete" ] && return
+  python3 -m ensurepip --version >/dev/null 2>&1 || install python3-venv
+  say "fetching CycloneDX's validator"
+  python3 -m venv --clear "$folder"
+  "$folder/bin/python" -m pip install -q "cyclonedx-python-lib[json-validation]==$CYCLONEDX_VERSION"
+  touch "$folder/.complete"
+}
+
 platform_tools() {
+  fetch_cyclonedx
   machine_tools
   fetch_clients
   # The Windows client: Wine, a compiler for a library that Wine lacks, and an identity provider.

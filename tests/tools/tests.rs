@@ -3,6 +3,7 @@
 //! What such a machine has is replaced by programs of the same names that come first on the PATH.
 
 mod build_tree;
+mod packages;
 mod running;
 mod selection;
 mod tiers;

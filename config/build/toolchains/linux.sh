@@ -28,6 +28,8 @@ use_toolchain() { # RUST_TARGET
   export "BINDGEN_EXTRA_CLANG_ARGS_$suffix=--sysroot=$LINUX_TOOLCHAIN/$machine-conda-linux-gnu/sysroot"
   # Cargo's own setting for the linker would also apply to build scripts, and they would be compiled once more.
   add_rust_flags "-Clinker=$tools-gcc"
+  # check_armv8.sh needs the names of functions. cross.sh strips the program afterwards.
+  add_rust_flags -Cstrip=debuginfo
   if [ "$machine" = aarch64 ]; then
     # Kernels for arm64 have pages of 4, 16 or 64 KiB.
     add_rust_flags -Clink-arg=-Wl,-z,max-page-size=65536
