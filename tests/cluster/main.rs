@@ -41,3 +41,5 @@ mod side_by_side;
 mod startup;
 mod status;
 mod up;
+#[cfg(test)]
+mod workstation;

@@ -13,8 +13,8 @@ fn import_cycles_do_not_grow() {
     // Most files in one cycle, by crate; the other crates have none.
     let allowed: BTreeMap<&str, usize> = [
         ("admission", 2),
-        ("cli", 3),
         ("client", 2),
+        ("commands", 3),
         ("consensus", 11),
         ("controllers", 2),
         ("cel", 2),

@@ -94,7 +94,7 @@ fn workers_use_no_code_of_masters() {
 fn harness_links_neither_master_nor_agent() {
     let used = dependencies(&root().join("tests/harness"));
     assert_eq!(master_code(&crates(), &used), BTreeSet::new());
-    assert!(!used.iter().any(|name| ["agent", "node", "cli"].contains(&name.as_str())), "{used:?}");
+    assert!(!used.iter().any(|name| ["agent", "node", "machine"].contains(&name.as_str())), "{used:?}");
 }
 
 #[test]

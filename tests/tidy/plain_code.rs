@@ -5,7 +5,7 @@
 use crate::{all_sources, read, shown};
 
 /// The files whose paths begin like this have neither idiom.
-const PLAIN: [&str; 30] = [
+const PLAIN: [&str; 29] = [
     "src/model/access_model/",
     "src/model/backup_model/",
     "src/model/image_model/",
@@ -32,6 +32,10 @@ const PLAIN: [&str; 30] = [
     "src/cli/commands/access/",
     "src/cli/commands/admin/backup",
     "src/cli/commands/kubeconfig/",
+    "src/cli/machine/account.rs",
+    "src/cli/machine/kubeconfig.rs",
+    "src/cli/machine/recovery/backup_file.rs",
+    "src/cli/machine/recovery/site.rs",
 ];
 
 struct Idiom {

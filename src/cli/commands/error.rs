@@ -4,6 +4,11 @@ use std::path::PathBuf;
 
 use base::files::DiskError;
 
+/// Exit code of wrong usage, as in clap.
+const USAGE: u8 = 2;
+/// Exit code of `barque why` and `barque plan` with problems, so that scripts can tell them from a failure to ask.
+const PROBLEMS_FOUND: u8 = 3;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -42,29 +47,6 @@ pub enum Error {
         /// What the system said.
         source: std::io::Error,
     },
-    /// There is no cluster in this folder.
-    #[error("no cluster found in {}: start one with `barque up --dir {}`", .0.display(), .0.display())]
-    NoCluster(PathBuf),
-    /// A new local cluster would use a folder that has files in it.
-    #[error(
-        "{} is not empty, but there is no cluster.json next to it. Nothing was changed. If this was a cluster, restore \
-         that file; otherwise choose another directory with --dir",
-        .0.display()
-    )]
-    Occupied(PathBuf),
-    /// The folder is a copy that was never started: what its files name is the original's.
-    #[error(
-        "{} is a copy of {}: run `barque up --dir {}` to make it a separate cluster",
-        dir.display(),
-        original.display(),
-        dir.display()
-    )]
-    Copy {
-        /// The folder.
-        dir: PathBuf,
-        /// Where the original lies, or lay.
-        original: PathBuf,
-    },
     /// The certificate in a kubeconfig is not valid now.
     #[error("{kubeconfig} cannot be used: {reason}; {remedy}")]
     Dates {
@@ -75,7 +57,7 @@ pub enum Error {
         /// What to do.
         remedy: Box<str>,
     },
-    /// A phase of `up` did not end in time.
+    /// A phase of a command did not end in time.
     #[error("timed out after {seconds} s waiting for {phase}; {hint}")]
     Slow {
         /// What was waited for.
@@ -84,16 +66,6 @@ pub enum Error {
         seconds: u64,
         /// Where to look.
         hint: String,
-    },
-    /// A process of the local cluster ended while it was needed.
-    #[error("{name} exited: {reason} (see {})", log.display())]
-    Ended {
-        /// Which one.
-        name: String,
-        /// The last line that it wrote.
-        reason: String,
-        /// Its log.
-        log: PathBuf,
     },
     /// Faults in the network of pods, which were shown already.
     #[error("{0}")]
@@ -119,9 +91,9 @@ pub enum Error {
          was already sent may still take effect"
     )]
     NoQuorum(String),
-    /// A check or a step of `init`, `join`, `leave` or `doctor`.
+    /// Any other check or step that has failed.
     #[error("{0}")]
-    Machine(String),
+    Failed(String),
     /// A command for images has failed.
     #[error("{0}")]
     Image(String),
@@ -143,30 +115,14 @@ pub enum Error {
     /// Certificates and tokens.
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// A master.
-    #[error(transparent)]
-    Master(master::Error),
-    /// A backup of the state, or its key file.
-    #[error(transparent)]
-    BackupFile(#[from] backups::local::FileError),
-    /// The restore of a cluster from its backup store.
-    #[error(transparent)]
-    Site(#[from] backups::site::Error),
-    /// The container runtime.
-    #[error(transparent)]
-    Runtime(#[from] runtime::Error),
-    /// Hollow nodes.
-    #[error(transparent)]
-    Hollow(#[from] node::hollow::Error),
-    /// A node agent.
-    #[error(transparent)]
-    Agent(#[from] agent::Error),
-    /// A configuration.
-    #[error(transparent)]
-    Configuration(configuration::Error),
-    /// The start of a node.
-    #[error(transparent)]
-    Node(node::Error),
+    /// An error of the crate `machine`.
+    #[error("{source}")]
+    Machine {
+        /// The error.
+        source: Box<dyn std::error::Error + Send + Sync>,
+        /// The code with which the process exits.
+        exit_code: u8,
+    },
 }
 
 impl From<DiskError> for Error {
@@ -175,39 +131,17 @@ impl From<DiskError> for Error {
     }
 }
 
-/// Unwraps the errors that decide the exit code, or that commands tell apart.
-impl From<configuration::Error> for Error {
-    fn from(error: configuration::Error) -> Self {
-        match error {
-            configuration::Error::Invalid(message) => Self::Usage(message),
-            configuration::Error::Disk(error) => error.into(),
-            other => Self::Configuration(other),
-        }
-    }
-}
-
-impl From<master::Error> for Error {
-    fn from(error: master::Error) -> Self {
-        match error {
-            master::Error::Configuration(error) => error.into(),
-            other => Self::Master(other),
-        }
-    }
-}
-
-/// As for the errors of a configuration.
-impl From<node::Error> for Error {
-    fn from(error: node::Error) -> Self {
-        match error {
-            node::Error::Configuration(error) => error.into(),
-            // The remedies for a refusal are those of users.
-            node::Error::Client(error) if !client::refusal::is_refusal(&error) => Self::Client(error),
-            other => Self::Node(other),
-        }
-    }
-}
-
 impl Error {
+    /// The code with which the process exits.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Usage(_) => USAGE,
+            Self::ProblemsFound => PROBLEMS_FOUND,
+            Self::Machine { exit_code, .. } => *exit_code,
+            _ => 1,
+        }
+    }
+
     /// For `map_err` on file operations.
     pub fn file(action: &'static str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_owned();

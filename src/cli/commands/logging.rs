@@ -18,7 +18,7 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The crates that `debug` and `trace` apply to. Libraries stay at `info` unless they are named: below that they log
 /// request bodies, which contain Secrets.
 const OWN_CRATES: &str = "access_model admission agent apiserver backup_model backups barque base bucket cel client \
-    config_model configuration consensus controllers crd dashboard dashboard_server devices distribution \
+    commands config_model configuration consensus controllers crd dashboard dashboard_server devices distribution \
     database egress explain health identity image_archive image_model image_state master messages network_model \
     node notification_model notifications objects oidc placement plan plan_model pod_network pods policy_feed rbac \
     registry replica_model repository rollout_model router runtime scheduler spdy state store versions views volumes";
@@ -261,8 +261,8 @@ mod tests {
     fn log_filter_lists_every_workspace_crate() {
         let paths =
             include_str!("../../../Cargo.toml").lines().filter_map(|line| line.split_once(" = { path = \"src/"));
-        // The library of `cli` is named `barque`.
-        let names: Vec<&str> = paths.map(|(name, _)| if name == "cli" { "barque" } else { name }).collect();
+        // The library of `machine` is named `barque`.
+        let names: Vec<&str> = paths.map(|(name, _)| if name == "machine" { "barque" } else { name }).collect();
         assert_eq!(BTreeSet::from_iter(OWN_CRATES.split(' ')), BTreeSet::from_iter(names), "update OWN_CRATES");
     }
 }

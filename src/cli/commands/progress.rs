@@ -14,6 +14,12 @@ pub struct Progress {
     logged: (String, Instant),
 }
 
+impl Default for Progress {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Progress {
     /// Starts the clock.
     pub fn new() -> Self {

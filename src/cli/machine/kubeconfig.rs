@@ -13,17 +13,20 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use client::kubeconfig::Server;
 use client::{Address, Client, Endpoints};
+use commands::admin::{api_address, status};
+use commands::args::KubeconfigArgs;
+use commands::files::remove_if_present;
+use commands::kubeconfig::merge::{Document, Entries};
+use commands::kubeconfig::{assemble, servers, short, write_keeping_added_fields};
+use commands::paths;
 use identity::{CaBundle, Credential, ReloadableCert, tls};
 use serde_json::json;
 
-use super::merge::{Document, Entries};
-use super::{file, home, servers};
-use crate::admin::{api_address, status};
-use crate::args::KubeconfigArgs;
-use crate::local::layout::remove_if_present;
-use crate::machine::member::{self, Identity, Member};
-use crate::{Error, machine};
+use crate::account::{Account, accounts};
+use crate::member::{Identity, Member};
+use crate::{Error, root};
 
 /// `barque kubeconfig`: prints an administrator's kubeconfig for `--servers`, or else for the servers that this machine's
 /// master names.
@@ -39,10 +42,22 @@ pub async fn print_for_others(args: &KubeconfigArgs) -> Result<(), Error> {
 
     let entries = servers::entries(addresses, &args.context_name, &views);
     let advice = servers::advice(&entries, &views);
-    file::print(args, entries)?;
+    print(args, entries)?;
     if let Some(advice) = advice {
         eprintln!("{advice}");
     }
+    Ok(())
+}
+
+/// Prints an administrator's kubeconfig for these servers, signed with the keys of the master in `args.dir`.
+fn print(args: &KubeconfigArgs, servers: Vec<Server>) -> Result<(), Error> {
+    // `authority` has the cluster's CAs with their keys. `credential` is an administrator's certificate and key.
+    let (authority, mut credential) = master::administrator(&args.dir)?;
+    if let Some(name) = &args.admin_name {
+        credential = authority.administrator(name)?;
+    }
+    let cluster_id = master::cluster_id(&args.dir).unwrap_or_default();
+    print!("{}", assemble(servers, &cluster_id, &authority, credential)?.to_yaml());
     Ok(())
 }
 
@@ -51,7 +66,7 @@ async fn ask_local_master(dir: &Path) -> Result<Vec<status::View>, Error> {
     let needs_servers =
         |reason: &str| Error::Usage(format!("{reason}: pass the API addresses with --servers HOST:PORT"));
     let Some(local) = Member::discover()?.master.filter(|master| master.dir == dir) else {
-        return Err(needs_servers(&format!("{} does not describe a master in --dir", machine::MASTER_CONFIG)));
+        return Err(needs_servers(&format!("{} does not describe a master in --dir", paths::MASTER_CONFIG)));
     };
     let (authority, credential) = master::temporary_administrator(&local.dir)?;
     // `serving` returns the CAs that verify the masters' certificates.
@@ -111,7 +126,7 @@ impl Installed {
     }
 
     /// Adds the entries to an account's `~/.kube/config`, and records the outcome. A failure is only a warning.
-    fn add_to_account(&mut self, account: &home::Account, entries: &Entries) {
+    fn add_to_account(&mut self, account: &Account, entries: &Entries) {
         let config_file = account.path();
         let path = config_file.display();
         // `edit` gets the cluster's ID, because it first saves a copy of a file that has no entries of that cluster.
@@ -133,7 +148,7 @@ impl Installed {
 
 /// `barque kubeconfig --install`.
 pub async fn run() -> Result<(), Error> {
-    let _lock = machine::lock("kubeconfig --install")?;
+    let _lock = root::lock("kubeconfig --install")?;
     for line in install().await?.lines() {
         println!("{line}");
     }
@@ -149,7 +164,7 @@ pub async fn install() -> Result<Installed, Error> {
         Error::Machine("this machine is not a member of a cluster: run `barque init` or `barque join` first".into())
     })?;
 
-    let mut addresses = member::distinct_addresses(own_servers(&member))?;
+    let mut addresses = servers::parse_distinct(own_servers(&member))?;
     // Ask the masters whether they accept the credential, and whether the cluster has an API address.
     if !addresses.is_empty() {
         let views = ask_masters(&addresses, &identity.trust, identity.credential.clone()).await?;
@@ -167,11 +182,11 @@ pub async fn install() -> Result<Installed, Error> {
 
     write_machine_file(&for_root)?;
     let mut installed = Installed {
-        files: vec![machine::KUBECONFIG.to_owned()],
+        files: vec![paths::KUBECONFIG.to_owned()],
         permissions: describe_permissions(&identity),
         notes: Vec::new(),
     };
-    for account in home::accounts() {
+    for account in accounts() {
         installed.add_to_account(&account, if account.uid.is_root() { &for_root } else { &for_user });
     }
     Ok(installed)
@@ -206,12 +221,12 @@ fn check_is_not_revoked(views: &[status::View], identity: &Identity) -> Result<(
         message += ". If this machine's clock is before that time, wait, or use `barque kubeconfig \
                     --admin-name NAME --servers HOST:PORT`";
     }
-    Err(Error::Access(message))
+    Err(Error::Machine(message))
 }
 
 fn entries_with_embedded_key(identity: &Identity, addresses: &[Address]) -> Entries {
     Entries {
-        id: file::short(&identity.cluster),
+        id: short(&identity.cluster),
         servers: addresses.iter().map(ToString::to_string).collect(),
         authority: STANDARD.encode(identity.trust.pem()),
         user: json!({
@@ -223,13 +238,13 @@ fn entries_with_embedded_key(identity: &Identity, addresses: &[Address]) -> Entr
 
 /// Writes `/etc/barque/kubeconfig`. A file that somebody else has put there is moved aside.
 fn write_machine_file(entries: &Entries) -> Result<(), Error> {
-    let path = Path::new(machine::KUBECONFIG);
+    let path = Path::new(paths::KUBECONFIG);
     if path.exists() && installed_id().is_none() {
         std::fs::rename(path, path.with_added_extension("before-barque")).map_err(Error::file("move", path))?;
     }
     let mut document = Document::default();
     document.add(entries);
-    file::write_keeping_added_fields(path, &document.to_yaml())
+    Ok(write_keeping_added_fields(path, &document.to_yaml())?)
 }
 
 fn describe_permissions(identity: &Identity) -> String {
@@ -248,22 +263,22 @@ fn describe_permissions(identity: &Identity) -> String {
 /// `cluster_id` is `None` if the machine's data are gone; the ID is then taken from the installed kubeconfig.
 pub fn uninstall(cluster_id: Option<&str>) -> Result<Vec<String>, Error> {
     let installed_id = installed_id();
-    let Some(id) = cluster_id.map(file::short).or(installed_id.clone()) else { return Ok(Vec::new()) };
+    let Some(id) = cluster_id.map(short).or(installed_id.clone()) else { return Ok(Vec::new()) };
 
     let mut warnings = Vec::new();
-    for account in home::accounts() {
+    for account in accounts() {
         if let Err(error) = account.edit(&id, |document| document.remove(&id)) {
             warnings.push(error.to_string());
         }
     }
     if installed_id.is_some() {
-        remove_if_present(Path::new(machine::KUBECONFIG))?;
+        remove_if_present(Path::new(paths::KUBECONFIG))?;
     }
     Ok(warnings)
 }
 
 /// Returns the short ID of the cluster for which [`install`] has written `/etc/barque/kubeconfig`, if it has.
 pub fn installed_id() -> Option<String> {
-    let text = std::fs::read_to_string(machine::KUBECONFIG).ok()?;
+    let text = std::fs::read_to_string(paths::KUBECONFIG).ok()?;
     Document::parse(&text).ok()?.member_id()
 }

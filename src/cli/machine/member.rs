@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use client::Address;
+use commands::paths;
 use config_model::RuntimeChoice;
 use configuration::NodeFile;
 use identity::{CaBundle, Credential};
@@ -11,7 +12,7 @@ use master::config::MasterFile;
 use node::agent_folder;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, machine};
+use crate::Error;
 
 /// The API of a master whose configuration is missing.
 const DEFAULT_API: &str = "127.0.0.1:6443";
@@ -92,8 +93,8 @@ impl Master {
         struct Record {
             id: u64,
         }
-        let file = read_if_present::<MasterFile>(Path::new(machine::MASTER_CONFIG))?;
-        let dir = file.as_ref().map_or_else(|| machine::MASTER_DIR.into(), |file| as_service(&file.dir));
+        let file = read_if_present::<MasterFile>(Path::new(paths::MASTER_CONFIG))?;
+        let dir = file.as_ref().map_or_else(|| paths::MASTER_DIR.into(), |file| as_service(&file.dir));
         let id = read_if_present::<Record>(&dir.join("master.json"))?.map(|record| record.id);
         let Some(file) = file else {
             // `init` or `join` was interrupted before it wrote the configuration.
@@ -115,7 +116,7 @@ impl Master {
 impl Node {
     /// The node of the configuration file, or one that has joined in the default directory.
     pub fn discover() -> Result<Option<Self>, Error> {
-        match read_if_present(Path::new(machine::NODE_CONFIG))? {
+        match read_if_present(Path::new(paths::NODE_CONFIG))? {
             Some(file) => Self::of(file).map(Some),
             None => Self::in_default_dir(),
         }
@@ -128,7 +129,7 @@ impl Node {
     }
 
     fn of(file: NodeFile) -> Result<Self, Error> {
-        let dir = file.dir.as_deref().map_or_else(|| machine::NODE_DIR.into(), as_service);
+        let dir = file.dir.as_deref().map_or_else(|| paths::NODE_DIR.into(), as_service);
         let record = node::join::known(&dir)?;
         let mut masters: Vec<String> =
             agent::read_masters(&agent_folder(&dir)).iter().map(Address::authority).collect();
@@ -158,18 +159,6 @@ fn as_service(path: &Path) -> PathBuf {
 
 fn has_any(dir: &Path, files: &[&str]) -> bool {
     files.iter().any(|file| dir.join(file).exists())
-}
-
-/// Parses addresses and drops repeated ones.
-pub fn distinct_addresses(texts: impl IntoIterator<Item = String>) -> Result<Vec<Address>, Error> {
-    let mut addresses = Vec::new();
-    for text in texts {
-        let address: Address = text.parse()?;
-        if !addresses.contains(&address) {
-            addresses.push(address);
-        }
-    }
-    Ok(addresses)
 }
 
 /// The address at which a listener is reached from its own machine.

@@ -14,7 +14,7 @@ const SYSTEM_DIRS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 /// Executes this program again with the system directories appended to `PATH`, if root's lacks one. That covers every
 /// crate and child process; setting the variable in place would need `unsafe`.
 pub fn ensure_system_path() {
-    if !super::is_root() {
+    if !crate::root::is_root() {
         return;
     }
     let path = extended(&std::env::var_os("PATH").unwrap_or_default(), &SYSTEM_DIRS.map(Path::new));

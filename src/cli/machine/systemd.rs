@@ -3,13 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
+use commands::args::Role;
+
 use super::program;
 use crate::Error;
 
 /// The master's unit.
-pub const MASTER: &str = "barque-master.service";
+pub const MASTER: &str = Role::Master.unit();
 /// The node agent's unit.
-pub const NODE: &str = "barque-node.service";
+pub const NODE: &str = Role::Node.unit();
 
 /// Longer than the stop timeouts of the units.
 const DEADLINE: Duration = Duration::from_secs(330);
@@ -81,7 +83,7 @@ mod tests {
             [include_str!("../../../config/barque-master.service"), include_str!("../../../config/barque-node.service")]
         {
             let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
-            let parsed = <crate::args::Cli as clap::Parser>::try_parse_from(start.split(' '));
+            let parsed = <commands::args::Cli as clap::Parser>::try_parse_from(start.split(' '));
             assert!(parsed.is_ok(), "{start}");
             // systemd never gives up on them, and scripts can wait until they are ready.
             for setting in ["StartLimitIntervalSec=0", "Type=notify", "Restart=always"] {

@@ -1,7 +1,7 @@
 //! The configuration of nodes, and what masters share with them: files, and checks of values.
 //!
 //! The doc comments of the files' keys are the text of `docs/reference/configuration.md`. Not here: the master's file
-//! (`master::config`), flags and environment variables (`cli`).
+//! (`master::config`), flags and environment variables (`commands`).
 
 mod error;
 mod files;

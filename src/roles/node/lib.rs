@@ -1,6 +1,6 @@
 //! Assembles a node: joins its cluster, loads its certificates, connects to the container runtime and runs the agent.
 //!
-//! Not here: the command line, the log and systemd (`cli`).
+//! Not here: the command line, the log and systemd (`commands`, `machine`).
 
 mod assembly;
 mod clones;

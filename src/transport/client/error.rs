@@ -1,5 +1,6 @@
 //! Errors of calls to a cluster.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Errors of this crate. Each variant says whether the call may be repeated.
@@ -78,7 +79,9 @@ pub enum Error {
     /// A kubeconfig does not hold what is needed.
     #[error("invalid kubeconfig: {0}")]
     Kubeconfig(String),
-
+    /// None of these kubeconfigs exists.
+    #[error("invalid kubeconfig: not found at {}", list(.0))]
+    NoKubeconfig(Vec<PathBuf>),
     /// The token of a kubeconfig cannot be had.
     #[error("failed to get the credential of the kubeconfig: {0}")]
     Token(String),
@@ -93,6 +96,11 @@ pub enum Error {
     /// Certificates, keys, tokens or a TLS handshake.
     #[error(transparent)]
     Identity(#[from] identity::Error),
+}
+
+fn list(paths: &[PathBuf]) -> String {
+    let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
+    paths.join(", ")
 }
 
 impl Error {

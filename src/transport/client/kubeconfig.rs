@@ -161,7 +161,7 @@ impl Kubeconfig {
     /// Reads the file at `path`.
     ///
     /// # Errors
-    /// [`Error::Kubeconfig`] when there is none, or it cannot be read or used.
+    /// [`Error::NoKubeconfig`] when there is none; [`Error::Kubeconfig`] when it cannot be read or used.
     pub fn load(path: &Path) -> Result<Self, Error> {
         Self::load_merged(&[path.to_owned()])
     }
@@ -174,8 +174,7 @@ impl Kubeconfig {
     pub fn load_merged(paths: &[PathBuf]) -> Result<Self, Error> {
         let found = paths.iter().filter_map(|path| File::read(path).transpose()).collect::<Result<Vec<_>, _>>()?;
         if found.is_empty() {
-            let places: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-            return Err(unusable(&format!("not found at {}", places.join(", "))));
+            return Err(Error::NoKubeconfig(paths.to_vec()));
         }
         Self::of(File::merge(found))
     }

@@ -1,12 +1,12 @@
 //! The commands that show, grant and revoke access to the cluster.
 
-pub mod args;
-pub mod auth;
+pub(crate) mod args;
+pub(crate) mod auth;
 mod check;
-pub mod inventory;
+pub(crate) mod inventory;
 mod issuer;
-pub mod list;
-pub mod login;
-pub mod lookalikes;
-pub mod request;
+pub(crate) mod list;
+pub(crate) mod login;
+pub(crate) mod lookalikes;
+pub(crate) mod request;
 pub mod revoke;

@@ -88,7 +88,7 @@ pub async fn set(client: &Client, address: IpAddr) -> Result<(status::ApiAddress
         }
     };
     let held = tokio::time::timeout(DEADLINE, holding).await.map_err(|_| {
-        Error::Machine(format!("the API address {address} is set, but no master holds it: `barque status` shows why"))
+        Error::Failed(format!("the API address {address} is set, but no master holds it: `barque status` shows why"))
     })?;
     if is_held_here(client, &held).await {
         warnings.push(format!(
@@ -140,7 +140,7 @@ async fn check_masters(client: &Client, address: IpAddr) -> Result<Vec<String>, 
                 warnings.push(format!("failed to check that master {name} can hold the address: {error}"));
             }
             Err(error) => {
-                return Err(Error::Machine(format!("master {name} refuses the address: {error}. Nothing was changed")));
+                return Err(Error::Failed(format!("master {name} refuses the address: {error}. Nothing was changed")));
             }
         }
     }

@@ -44,7 +44,7 @@ pub async fn run(command: ApiNameCommand) -> Result<(), Error> {
             let client = connect(&options)?;
             let present = in_views(&survey(&client).await?);
             if let Some(unknown) = names.iter().find(|name| !present.contains(name)) {
-                return Err(Error::Machine(format!("{unknown} is not a name of the API: see `barque api-name list`")));
+                return Err(Error::Failed(format!("{unknown} is not a name of the API: see `barque api-name list`")));
             }
             let report = change(&client, &NameChange::Remove(names)).await?;
             report.print(&options, "Update the kubeconfigs that use a removed name: `kubectl config set-cluster`.\n");
@@ -79,11 +79,11 @@ async fn send(client: &Client, change: &NameChange) -> Result<ApiNames, Error> {
     }
     let answer = response.json(PATH).map_err(|error| match error {
         client::Error::Api { code: 400 | 409, message, .. } => {
-            Error::Machine(format!("failed to change the names of the API: {}", printable(&message)))
+            Error::Failed(format!("failed to change the names of the API: {}", printable(&message)))
         }
         error => error.into(),
     })?;
-    ApiNames::deserialize(&answer).map_err(|error| Error::Machine(format!("failed to decode the names: {error}")))
+    ApiNames::deserialize(&answer).map_err(|error| Error::Failed(format!("failed to decode the names: {error}")))
 }
 
 /// The views of the masters, of which at least one reports the names.
@@ -91,7 +91,7 @@ async fn survey(client: &Client) -> Result<Vec<status::View>, Error> {
     let views = status::masters(client).await?;
     if status::best(&views).is_none() {
         let reasons: Vec<String> = views.into_iter().filter_map(|(.., view)| view.err()).collect();
-        return Err(Error::Machine(format!("failed to read the names of the API: {}", reasons.join("; "))));
+        return Err(Error::Failed(format!("failed to read the names of the API: {}", reasons.join("; "))));
     }
     if views.iter().all(|view| facts(view).is_none()) {
         return Err(too_old());

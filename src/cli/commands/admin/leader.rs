@@ -16,7 +16,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Sends `body` to the leader, which may safely get it twice, until it is answered or `deadline` has passed.
 ///
 /// # Errors
-/// [`Error::Client`] with the refusal, or with the reason why no leader answered; [`Error::NoQuorum`]; [`Error::Machine`] if
+/// [`Error::Client`] with the refusal, or with the reason why no leader answered; [`Error::NoQuorum`]; [`Error::Failed`] if
 /// this machine is outside the leader's network.
 pub async fn ask(client: &Client, path: &'static str, body: &Value, deadline: Duration) -> Result<Value, Error> {
     quorum::guard(client, retry(client, path, body, deadline)).await

@@ -48,7 +48,7 @@ fn read_channel(args: &NotifyEnableArgs) -> Result<Channel, Error> {
 fn read_url(flag: &str, path: &Path) -> Result<SecretUrl, Error> {
     // The error about a missing file would show the URL.
     if path.to_string_lossy().contains("://") {
-        return Err(Error::Machine(format!(
+        return Err(Error::Failed(format!(
             "{flag} takes the name of a file, because the URL is a secret: save the URL in a file, or pass - and type it"
         )));
     }
@@ -68,13 +68,13 @@ async fn ask(options: &AdministratorOptions, request: Request) -> Result<Overvie
     let (client, _) = kubeconfig::administrator(&places)?;
     match leader::ask(&client, PATH, &json!(request), DEADLINE).await {
         Ok(answer) => serde_json::from_value(answer)
-            .map_err(|_| Error::Machine("the master's answer is invalid: upgrade barque".into())),
+            .map_err(|_| Error::Failed("the master's answer is invalid: upgrade barque".into())),
         Err(Error::Client(client::Error::Api { code: 404, .. })) => Err(Error::Upgrade(
             "the leader's release has no notifications: upgrade all masters, and run `barque upgrade finish`".into(),
         )),
         // These refusals are written for the user.
         Err(Error::Client(client::Error::Api { code: 409 | 424, message, .. })) => {
-            Err(Error::Machine(printable(&message)))
+            Err(Error::Failed(printable(&message)))
         }
         Err(error) => Err(error),
     }

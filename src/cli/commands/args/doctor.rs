@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::machine;
+use crate::paths;
 
 /// `barque doctor`.
 #[derive(Debug, Args)]
@@ -13,7 +13,7 @@ pub struct DoctorArgs {
     #[arg(long, value_enum)]
     pub role: Option<Role>,
     /// Directory with master.yaml and node.yaml
-    #[arg(long, value_name = "DIR", default_value = machine::CONFIG_DIR)]
+    #[arg(long, value_name = "DIR", default_value = paths::CONFIG_DIR)]
     pub config_dir: PathBuf,
     /// Kubeconfig with which to check the cluster [default: the credentials of this machine's master or node]
     #[arg(long)]
@@ -45,10 +45,10 @@ impl Role {
     }
 
     /// Its systemd unit.
-    pub fn unit(self) -> &'static str {
+    pub const fn unit(self) -> &'static str {
         match self {
-            Self::Master => machine::systemd::MASTER,
-            Self::Node => machine::systemd::NODE,
+            Self::Master => "barque-master.service",
+            Self::Node => "barque-node.service",
         }
     }
 }

@@ -112,7 +112,7 @@ fn released_spellings_exist_and_only_the_replaced_ones_are_hidden() {
     let mut root = Cli::command();
     root.build();
     let mut hidden = Vec::new();
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released")).unwrap() {
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/released")).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_some_and(|extension| extension == "commands") {
             for line in std::fs::read_to_string(path).unwrap().lines() {

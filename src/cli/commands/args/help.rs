@@ -50,7 +50,8 @@ pub fn with_examples() -> Command {
     add_examples(Cli::command(), "barque")
 }
 
-fn for_terminal() -> Command {
+/// The definition of the command line, with the help that a terminal shows.
+pub(crate) fn for_terminal() -> Command {
     let root = with_examples();
     let template = root_template(&root);
     wrap_all(root, COLUMNS).help_template(template)

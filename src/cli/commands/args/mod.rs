@@ -4,10 +4,12 @@
 //! `barque --help`, where `help.rs` puts it under a heading. Some commands have their flags in an `args.rs` beside their code.
 
 mod credentials;
+mod doctor;
 pub mod examples;
 #[cfg(test)]
 mod former_spellings;
 pub mod help;
+mod hollow;
 mod local;
 mod maintenance;
 mod master;
@@ -15,6 +17,7 @@ mod network;
 mod node;
 mod notify;
 mod program;
+mod setup;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -23,6 +26,8 @@ mod user;
 use clap::{Parser, Subcommand};
 
 pub use self::credentials::{KeysArgs, KeysCommand, KeysReplaceArgs, KubeconfigArgs, TokenArgs, TokenCommand};
+pub use self::doctor::{DoctorArgs, Role};
+pub use self::hollow::HollowArgs;
 pub use self::local::{DownArgs, UpArgs};
 pub use self::maintenance::{
     CheckLevel, DrainArgs, LeaveArgs, RebalanceArgs, RebalanceSwitch, StatusArgs, UpgradeArgs, UpgradeCommand,
@@ -35,18 +40,17 @@ pub use self::network::{
 pub use self::node::{GatewayArgs, NodeArgs};
 pub use self::notify::{NotifyCommand, NotifyEnableArgs};
 pub use self::program::{CompletionArgs, ManArgs, VersionArgs};
+pub use self::setup::{InitArgs, JoinArgs, MachineArgs, Roles};
 pub use self::storage::{
     BackupArgs, BackupCommand, BackupCreateArgs, BackupFileCommand, BackupKeysArgs, BackupVerifyArgs, VolumeCommand,
 };
 pub use self::user::{IssueArgs, UserAddArgs, UserCommand, UserRemoveArgs, UserRenewArgs};
 use crate::access::args::{AccessArgs, AuthCommand, LoginArgs, LogoutArgs, RevokeArgs};
+pub use crate::admin::backup_store::args::SiteArgs;
 use crate::admin::backup_store::args::{RestoreArgs, SiteCommand};
 use crate::admin::image::args::ImageCommand;
-use crate::daemons::hollow_args::HollowArgs;
 pub use crate::flags::AdministratorOptions;
 use crate::insight::args::{DashboardArgs, HistoryArgs, PlanArgs, UndeleteArgs, WhyArgs};
-use crate::machine::doctor::args::DoctorArgs;
-use crate::machine::setup::args::{InitArgs, JoinArgs};
 pub use crate::output::Output;
 
 /// A highly available container orchestrator with the Kubernetes API.

@@ -1,7 +1,7 @@
 //! The commands that explain a cluster: `why`, `plan`, `history`, `undelete` and `dashboard`.
 
 pub(crate) mod args;
-pub(crate) mod dashboard;
+pub mod dashboard;
 pub(crate) mod history;
 pub(crate) mod plan;
 pub(crate) mod request;

@@ -14,25 +14,12 @@ use serde_json::Value;
 
 use super::merge::Document;
 use crate::Error;
-use crate::args::KubeconfigArgs;
-use crate::local::layout::remove_if_present;
+use crate::files::remove_if_present;
 
 /// The prefix of the name of an administrator's user entry. The cluster's short ID follows.
 const USER_PREFIX: &str = "barque-admin-";
 /// The length of a cluster's short ID: enough to tell the clusters of one person apart.
 const SHORT_ID_CHARS: usize = 8;
-
-/// Prints an administrator's kubeconfig for these servers, signed with the keys of the master in `args.dir`.
-pub(super) fn print(args: &KubeconfigArgs, servers: Vec<Server>) -> Result<(), Error> {
-    // `authority` has the cluster's CAs with their keys. `credential` is an administrator's certificate and key.
-    let (authority, mut credential) = master::administrator(&args.dir)?;
-    if let Some(name) = &args.admin_name {
-        credential = authority.administrator(name)?;
-    }
-    let cluster_id = master::cluster_id(&args.dir).unwrap_or_default();
-    print!("{}", assemble(servers, &cluster_id, &authority, credential)?.to_yaml());
-    Ok(())
-}
 
 /// Returns a cluster's short ID. The names of entries contain it, because kubectl keeps only one entry of each name when
 /// it merges files.
@@ -83,7 +70,7 @@ pub fn replace(path: &Path, mut new: Kubeconfig) -> Result<(), Error> {
 }
 
 /// Replaces a kubeconfig by `yaml`, but keeps the fields that the user has added to its entries.
-pub(super) fn write_keeping_added_fields(path: &Path, yaml: &str) -> Result<(), Error> {
+pub fn write_keeping_added_fields(path: &Path, yaml: &str) -> Result<(), Error> {
     // A file that is missing or invalid has no fields to keep.
     let old = Document::parse(&std::fs::read_to_string(path).unwrap_or_default()).unwrap_or_default();
     let new = Document::parse(yaml).unwrap_or_default();

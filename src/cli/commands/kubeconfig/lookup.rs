@@ -15,7 +15,7 @@ use identity::CaBundle;
 use nix::unistd::{AccessFlags, access};
 
 use super::renewal;
-use crate::{Error, machine};
+use crate::{Error, paths};
 
 /// The kubeconfig that `barque up` writes, below the current directory.
 const LOCAL_CLUSTER_FILE: &str = ".barque/kubeconfig";
@@ -62,15 +62,23 @@ fn trusted_cas(path: &Path) -> Option<CaBundle> {
 fn default_paths() -> Vec<PathBuf> {
     let local_cluster = PathBuf::from(LOCAL_CLUSTER_FILE);
     let kubectl = std::env::home_dir().map(|home| home.join(KUBECTL_FILE)).unwrap_or_default();
-    let this_machine = PathBuf::from(machine::KUBECONFIG);
+    let this_machine = PathBuf::from(paths::KUBECONFIG);
     // Only root can read the machine's file.
-    if access(machine::KUBECONFIG, AccessFlags::R_OK).is_err() {
+    if access(paths::KUBECONFIG, AccessFlags::R_OK).is_err() {
         vec![local_cluster, kubectl]
-    } else if Path::new(machine::MASTER_CONFIG).exists() {
+    } else if Path::new(paths::MASTER_CONFIG).exists() {
         vec![local_cluster, this_machine, kubectl]
     } else {
         // Without a master, the machine's file has only a node's few permissions, and kubectl's may have more.
         vec![local_cluster, kubectl, this_machine]
+    }
+}
+
+/// Returns the places to name to a person at a workstation who has no kubeconfig: kubectl's file instead of a local cluster's.
+pub fn places_on_workstation(missing: Vec<PathBuf>) -> Vec<PathBuf> {
+    match std::env::home_dir().map(|home| home.join(KUBECTL_FILE)) {
+        Some(kubectl) if missing == [Path::new(LOCAL_CLUSTER_FILE)] && !kubectl.exists() => vec![kubectl],
+        _ => missing,
     }
 }
 

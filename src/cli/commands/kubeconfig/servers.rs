@@ -18,6 +18,7 @@ use client::kubeconfig::Server;
 use health::facts::ApiNameFacts;
 
 use super::merge::numbered;
+use crate::Error;
 use crate::admin::{api_address, api_names, status};
 
 /// A name that the certificate of every master has, in every release.
@@ -25,6 +26,18 @@ pub const TLS_SERVER_NAME: &str = "kubernetes";
 /// The cluster level from which every master has the API names in its certificate. The *level* says which features all
 /// masters support, and `barque upgrade finish` raises it.
 const API_NAMES_LEVEL: u64 = 4;
+
+/// Parses addresses and drops repeated ones.
+pub fn parse_distinct(texts: impl IntoIterator<Item = String>) -> Result<Vec<Address>, Error> {
+    let mut addresses = Vec::new();
+    for text in texts {
+        let address: Address = text.parse()?;
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    Ok(addresses)
+}
 
 pub(super) fn has_answered((_name, _address, status): &status::View) -> bool {
     status.is_ok()

@@ -24,7 +24,6 @@ use crate::access::request;
 use crate::admin::{api_address, quorum, status};
 use crate::args::IssueArgs;
 use crate::kubeconfig::servers;
-use crate::machine::member;
 use crate::{Error, kubeconfig};
 
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
@@ -49,7 +48,7 @@ pub struct Issuer {
 impl Issuer {
     /// Checks the flags, and loads the administrator's kubeconfig.
     pub fn connect(args: IssueArgs) -> Result<Self, Error> {
-        let given_servers = member::distinct_addresses(args.servers.clone())?;
+        let given_servers = servers::parse_distinct(args.servers.clone())?;
         if let Some(path) = &args.to {
             check_can_create(path)?;
         }
@@ -64,7 +63,7 @@ impl Issuer {
         // One view for each master: its name, its address, and its status. `best` picks the most reliable status.
         let views = status::masters(client).await?;
         let status = status::best(&views)
-            .ok_or_else(|| Error::Machine("failed to read the list of masters: see `barque status`".into()))?;
+            .ok_or_else(|| Error::Failed("failed to read the list of masters: see `barque status`".into()))?;
         // The short form of the ID makes the name of the user entry unique among clusters.
         let cluster_id = kubeconfig::short(status["cluster"].as_str().unwrap_or_default());
 
@@ -197,5 +196,5 @@ async fn wait_for_certificate(client: &Client, path: &str, user: &str) -> Result
 }
 
 fn signing_failed(user: &str, reason: &str) -> Error {
-    Error::Machine(format!("failed to sign the certificate of {user}: {reason}"))
+    Error::Failed(format!("failed to sign the certificate of {user}: {reason}"))
 }

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use client::gateway::{self, Health};
 use client::{Client, Endpoints, Gateway, Kubeconfig};
+use commands::args::GatewayArgs;
+use commands::kubeconfig::check_dates;
+use commands::logging;
 use identity::{ReloadableCert, ReloadableTrust, tls};
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use crate::args::GatewayArgs;
+use crate::Error;
 use crate::daemons::gateway_epoch;
-use crate::kubeconfig::check_dates;
 use crate::local::process;
-use crate::{Error, logging};
 
 /// How often the kubeconfig is looked at: it is replaced when the cluster replaces its keys.
 const KUBECONFIG_INTERVAL: Duration = Duration::from_secs(5);
@@ -68,7 +69,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), Error> {
         options.refresh =
             Some(gateway::from_cluster(Client::with_options(endpoints.clone(), asking, shared).with_token(token)));
     }
-    let listener = TcpListener::bind(args.listen).await.map_err(|source| Error::Listen {
+    let listener = TcpListener::bind(args.listen).await.map_err(|source| commands::Error::Listen {
         what: "the gateway",
         address: args.listen,
         setting: "--listen",

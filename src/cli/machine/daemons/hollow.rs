@@ -2,15 +2,16 @@
 
 use std::path::PathBuf;
 
+use commands::admin::{quorum, status};
+use commands::args::HollowArgs;
+use commands::progress::Progress;
+use commands::{kubeconfig, logging};
 use config_model::LogFile;
 use nix::sys::resource::{Resource, getrlimit};
 use node::hollow;
 use node::hollow::{Cluster, Fleet};
 
-use crate::admin::{quorum, status};
-use crate::daemons::hollow_args::HollowArgs;
-use crate::progress::Progress;
-use crate::{Error, kubeconfig, logging};
+use crate::Error;
 
 /// Runs the nodes.
 pub async fn run(args: HollowArgs) -> Result<(), Error> {

@@ -1,14 +1,15 @@
 //! `barque master`: runs one master until a signal comes.
 
+use commands::args::MasterArgs;
+use commands::logging;
 use master::config::MasterFile;
 use tokio::sync::oneshot;
 use tracing::info;
 
-use crate::args::MasterArgs;
+use crate::Error;
+use crate::daemons::dashboard::OnMaster;
 use crate::daemons::notify;
-use crate::insight::dashboard::OnMaster;
 use crate::local::process;
-use crate::{Error, logging};
 
 /// Runs the master.
 pub async fn run(args: MasterArgs) -> Result<(), Error> {

@@ -1,10 +1,9 @@
 //! The long-running processes: `barque master`, `node`, `gateway` and `hollow`.
 
+mod dashboard;
 pub(crate) mod gateway;
 pub(crate) mod gateway_epoch;
 pub(crate) mod hollow;
-#[path = "../../commands/args/hollow.rs"]
-pub(crate) mod hollow_args;
 pub(crate) mod master;
 pub(crate) mod node;
 pub(crate) mod node_stop;

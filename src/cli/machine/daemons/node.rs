@@ -1,12 +1,13 @@
 //! `barque node`: runs a node with the settings of its flags and its configuration file.
 
+use commands::args::NodeArgs;
+use commands::logging;
 use configuration::NodeFile;
 use node::{Hooks, Settings};
 
-use crate::args::NodeArgs;
+use crate::Error;
 use crate::daemons::{node_stop, notify};
 use crate::local::process;
-use crate::{Error, logging};
 
 /// Runs the node until a signal comes.
 pub async fn run(args: NodeArgs) -> Result<(), Error> {
@@ -42,7 +43,7 @@ fn settings(args: NodeArgs, file: NodeFile) -> Result<Settings, Error> {
 #[cfg(test)]
 pub fn defaults() -> serde_json::Value {
     let line = ["barque", "node", "--masters=master:6443", "--name=node", "--address=192.0.2.1"];
-    let crate::args::Command::Node(args) = <crate::args::Cli as clap::Parser>::parse_from(line).command else {
+    let commands::args::Command::Node(args) = <commands::args::Cli as clap::Parser>::parse_from(line).command else {
         panic!("not the node command");
     };
     settings(args, NodeFile::default()).expect("the defaults are valid").keys_with_defaults()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use agent::MachineStop;
 
 use crate::daemons::notify;
-use crate::machine::{program, systemd};
+use crate::{program, systemd};
 
 /// How long systemd may take to list its jobs. At a shutdown it is busy, and so is the disk.
 const DEADLINE: Duration = Duration::from_secs(20);

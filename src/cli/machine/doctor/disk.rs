@@ -4,10 +4,10 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use commands::args::Role;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
 
-use super::args::Role;
 use super::check::Check;
 use super::check::Status::{Failure, Warning};
 use super::probe;

@@ -9,7 +9,7 @@ use super::check::Check;
 use super::check::Status::{Failure, Warning};
 use super::engine::Info;
 use super::probe;
-use crate::machine;
+use crate::root;
 
 /// Where Raspberry Pi OS keeps the kernel's command line, since Bookworm and before it.
 const PI_COMMAND_LINES: [&str; 2] = ["/boot/firmware/cmdline.txt", "/boot/cmdline.txt"];
@@ -65,7 +65,7 @@ fn judge_cgroups(version: u8, [memory, cpu, pids]: [bool; 3], pi_file: Option<&s
 
 /// Tries links and nftables rules in a temporary network namespace, as the agent does when it starts.
 pub async fn network() -> Vec<Check> {
-    if !machine::is_root() {
+    if !root::is_root() {
         return vec![Check::needs_root("kernel.network"), Check::needs_root("kernel.modules")];
     }
     let (missing, has_socket_match) =

@@ -13,7 +13,7 @@ use runtime::docker::DEFAULT_SOCKET;
 
 use super::{daemon_json, engine, probe};
 use crate::Error;
-use crate::machine::{self, systemd};
+use crate::{root, systemd};
 
 const DAEMON_JSON: &str = "/etc/docker/daemon.json";
 const UNIT: &str = "docker.service";
@@ -72,7 +72,7 @@ fn failed(reason: &str) -> Error {
 
 /// The file to edit; `None` if the option is on.
 async fn prepare() -> Result<Option<PathBuf>, String> {
-    if !machine::is_root() {
+    if !root::is_root() {
         return Err("it needs root; run the command again with sudo".to_owned());
     }
     let engine = engine::probe(DEFAULT_SOCKET).await.map_err(|error| format!("{error}; see `barque doctor`"))?;
@@ -110,7 +110,7 @@ fn agrees(file: &Path) -> bool {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return false;
     }
-    crate::progress::confirm(&format!(
+    commands::progress::confirm(&format!(
         "\nWith Docker's live-restore, pods keep running while Docker restarts. Enabling it restarts nothing.\n\
          Set it in {} and reload Docker?",
         file.display()

@@ -5,19 +5,21 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use client::refusal;
 use client::{Address, Call, Client, Endpoints};
+use commands::admin::net;
+use commands::admin::status::{self, Severity};
+use commands::args::Role;
+use commands::kubeconfig;
 use futures::StreamExt;
 use identity::{CaBundle, Credential, ReloadableCert, tls};
 use serde_json::{Value, json};
 
-use super::args::Role;
 use super::check::Check;
 use super::check::Status::{Failure, Warning};
 use super::probe;
 use super::target::Target;
-use crate::admin::net;
-use crate::admin::status::{self, Severity};
-use crate::{Error, kubeconfig, machine, refusal};
+use crate::{Error, root};
 
 /// Deadline of a TCP connection; it allows for one lost SYN.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
@@ -46,7 +48,7 @@ pub async fn check(target: &Target, kubeconfig: Option<&Path>) -> Cluster {
     match connect(target, kubeconfig) {
         Ok(Some(client)) => Box::pin(survey(target, client)).await,
         Ok(None) if target.configured.is_empty() => Cluster::default(),
-        Ok(None) | Err(_) if kubeconfig.is_none() && !machine::is_root() => {
+        Ok(None) | Err(_) if kubeconfig.is_none() && !root::is_root() => {
             only(Check::skipped("cluster", "needs root or --kubeconfig"))
         }
         Ok(None) => {

@@ -3,8 +3,6 @@
 //! Each file covers one subject: a thin probe gathers facts within a deadline, and a pure function turns them into checks.
 //! A new check needs a case in its file's tests and a row in `docs/diagnose/doctor.md`. Checks change nothing.
 
-#[path = "../../commands/args/doctor.rs"]
-pub mod args;
 mod bundle;
 mod check;
 mod daemon_json;
@@ -22,15 +20,13 @@ mod target;
 
 use std::path::Path;
 
+use commands::args::{DoctorArgs, Output, Role};
+use commands::output::print_out;
 use distribution::Distribution;
 use runtime::docker::DEFAULT_SOCKET;
 
 use crate::Error;
-use crate::args::Output;
-use crate::output::print_out;
-use args::{DoctorArgs, Role};
 use bundle::Bundle;
-
 pub use check::Report;
 use check::{Check, Status};
 pub use kernel::drbd;

@@ -10,7 +10,7 @@ use super::check::Status::{Failure, Warning};
 use super::probe;
 use super::system::Units;
 use super::target::{Listener, Target};
-use crate::machine;
+use crate::root;
 
 /// The states in `/proc/net` of a listening TCP socket and of an unconnected UDP socket.
 const LISTEN: &str = "0A";
@@ -95,7 +95,7 @@ fn holders(inodes: &[Option<u64>]) -> Vec<Holder> {
     let holder = |inode: &Option<u64>| match inode.map(|inode| pids.get(&inode)) {
         None => Holder::Nobody,
         Some(Some(&pid)) => Holder::Process { pid, command: probe::command_line(pid) },
-        Some(None) if machine::is_root() => Holder::Unknown,
+        Some(None) if root::is_root() => Holder::Unknown,
         Some(None) => Holder::Hidden,
     };
     inodes.iter().map(holder).collect()
@@ -162,9 +162,9 @@ fn judge_vxlan(port: u16, holder: &Holder, has_router: bool) -> Check {
 
 #[cfg(test)]
 mod tests {
-    use super::super::args::Role;
     use super::super::check::Status;
     use super::*;
+    use commands::args::Role;
 
     fn process(pid: u32, line: &str) -> Holder {
         Holder::Process { pid, command: line.split(' ').map(str::to_owned).collect() }

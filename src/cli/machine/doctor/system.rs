@@ -4,17 +4,17 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+use commands::args::Role;
 use distribution::Distribution;
 use health::capacity::describe_capacity;
 use master::memory::{Budget, usable_bytes};
 
-use super::args::Role;
 use super::check::Check;
 use super::check::Status::{Failure, Warning};
 use super::target::Target;
 use super::{probe, selinux};
-use crate::machine::systemd::{self, UnitState};
-use crate::machine::{self, program};
+use crate::systemd::{self, UnitState};
+use crate::{program, root};
 
 /// Less available memory gives a warning, in bytes: master, agent and Docker together need about this much.
 const MEMORY_MIN: u64 = 256 << 20;
@@ -51,7 +51,7 @@ impl Units {
 /// Runs the checks.
 pub async fn check(target: &Target, units: &Units) -> Vec<Check> {
     let mut checks = vec![
-        root(machine::is_root(), target.is_preflight),
+        root(root::is_root(), target.is_preflight),
         init_system(!units.0.is_empty(), !target.configured.is_empty()),
     ];
     let wanted = units.0.iter().filter(|(role, _)| target.has(*role));

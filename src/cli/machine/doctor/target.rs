@@ -4,13 +4,14 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use commands::args::Role;
+use commands::paths;
 use config_model::RuntimeChoice;
 use configuration::{NodeFile, PodNetwork};
 use master::config::MasterFile;
 
-use super::args::Role;
 use super::check::{Check, Status};
-use crate::{Error, machine};
+use crate::Error;
 
 const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
@@ -117,7 +118,7 @@ impl Target {
                 format!("No configuration in {}: checking for `barque init` or `barque join`.", dir.display());
             checks.push(Check::ok("config", message));
             for role in wanted {
-                let dir = if role == Role::Master { machine::MASTER_DIR } else { machine::NODE_DIR };
+                let dir = if role == Role::Master { paths::MASTER_DIR } else { paths::NODE_DIR };
                 target.add_planned(role, Ports::default(), dir.into());
             }
         }
@@ -169,7 +170,7 @@ impl Target {
         if let Some(gateway) = file.gateway {
             self.listen("gateway", Role::Node, gateway);
         }
-        self.data_dirs.push((Role::Node, file.dir.clone().unwrap_or_else(|| machine::NODE_DIR.into())));
+        self.data_dirs.push((Role::Node, file.dir.clone().unwrap_or_else(|| paths::NODE_DIR.into())));
         let has_router = file.pod_network != Some(PodNetwork::Bridge) && file.runtime != Some(RuntimeChoice::Sim);
         self.vxlan_port = has_router.then(|| file.vxlan_port.unwrap_or(ports.vxlan));
         let masters = file.masters.iter().try_for_each(|master| master.parse::<client::Address>().map(drop));
@@ -190,10 +191,14 @@ fn judge_config(role: Role, path: &Path, outcome: Result<(), Error>) -> Check {
     let code = format!("config.{}", role.name());
     match outcome {
         Ok(()) => Check::ok(code, path.display().to_string()),
-        Err(Error::File { source, path, .. }) if source.kind() == ErrorKind::PermissionDenied => Check::skipped(
-            code,
-            format!("reading {} needs root; its ports and directories are unknown", path.display()),
-        ),
+        Err(Error::Command(commands::Error::File { source, path, .. }))
+            if source.kind() == ErrorKind::PermissionDenied =>
+        {
+            Check::skipped(
+                code,
+                format!("reading {} needs root; its ports and directories are unknown", path.display()),
+            )
+        }
         Err(error) => Status::Failure.check(
             code,
             error.to_string(),

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use commands::progress::Progress;
 use node::join::Record;
 use node::{agent_folder, sim_folder};
 use router::kernel::ApiForwarding;
@@ -11,9 +12,8 @@ use tokio::task::JoinSet;
 
 use super::data;
 use crate::Error;
-use crate::machine::member::Node;
-use crate::machine::{program, systemd};
-use crate::progress::Progress;
+use crate::member::Node;
+use crate::{program, systemd};
 
 /// How long a container that was not evicted has between SIGTERM and SIGKILL; Docker's default.
 const GRACE: Duration = Duration::from_secs(10);

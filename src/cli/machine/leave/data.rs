@@ -9,12 +9,13 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use commands::files::remove_if_present;
+use commands::paths;
 use jiff::Timestamp;
 use volumes::ARCHIVE_PREFIX;
 
-use crate::local::layout::remove_if_present;
-use crate::machine::member::{self, Member, Node};
-use crate::{Error, machine};
+use crate::Error;
+use crate::member::{self, Member, Node};
 
 /// In the archive of the configuration: the paths of the data's archives.
 const INDEX: &str = "archives.json";
@@ -83,12 +84,12 @@ pub fn volumes_dir(node: &Node) -> Option<PathBuf> {
 /// The directories that have files of this member.
 pub fn directories(member: &Member) -> Vec<PathBuf> {
     let data = member.master.iter().map(|own| own.dir.clone()).chain(member.node.iter().map(|node| node.dir.clone()));
-    data.chain(member.node.as_ref().and_then(volumes_dir)).chain([machine::CONFIG_DIR.into()]).collect()
+    data.chain(member.node.as_ref().and_then(volumes_dir)).chain([paths::CONFIG_DIR.into()]).collect()
 }
 
 /// Archives the member's files, deletes all archives if asked, and removes the journal last. Returns sentences for the user.
 pub fn retire(member: &Member, name: &str, journal: &Path, should_delete: bool) -> Result<Vec<String>, Error> {
-    let config_dir = Path::new(machine::CONFIG_DIR);
+    let config_dir = Path::new(paths::CONFIG_DIR);
     let (mut archives, mut notes) = (Vec::new(), Vec::new());
     if let Some(own) = member.master.as_ref().filter(|own| is_own(&own.dir, name)) {
         archives.extend(archive(&own.dir, OF_MASTER, name, &mut notes)?);
@@ -131,13 +132,13 @@ pub fn retire(member: &Member, name: &str, journal: &Path, should_delete: bool) 
 
 /// Whether Barque has used this data directory. An interrupted run may have moved the markers into the archive `name`.
 fn is_own(dir: &Path, name: &str) -> bool {
-    [machine::MASTER_DIR, machine::NODE_DIR].iter().any(|standard| dir == Path::new(standard))
+    [paths::MASTER_DIR, paths::NODE_DIR].iter().any(|standard| dir == Path::new(standard))
         || MARKERS.iter().chain([&name]).any(|entry| dir.join(entry).exists())
 }
 
 /// The archives on this machine. Those of configurations come last, because they list the others.
 pub fn archives() -> Result<Vec<PathBuf>, Error> {
-    archives_in(Path::new(machine::CONFIG_DIR), &[machine::MASTER_DIR, machine::NODE_DIR].map(Path::new))
+    archives_in(Path::new(paths::CONFIG_DIR), &[paths::MASTER_DIR, paths::NODE_DIR].map(Path::new))
 }
 
 /// Archives in Barque's own directories are found even if their index was removed.
@@ -192,7 +193,7 @@ fn delete_around(path: &Path, mounts: &[PathBuf]) -> Result<(), Error> {
     }
     match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path).map_err(Error::file("remove", path)),
-        _ => remove_if_present(path),
+        _ => Ok(remove_if_present(path)?),
     }
 }
 

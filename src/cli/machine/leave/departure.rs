@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use access_model::api::Target;
 use client::{Address, Call, Client, Endpoints};
+use commands::access::revoke;
+use commands::admin::drain::{self, Patience, Workloads};
+use commands::admin::{quorum, removal, status};
+use commands::args::LeaveArgs;
+use commands::progress::Progress;
+use commands::{kubeconfig, paths};
 use http::Method;
 use identity::{ReloadableCert, names, tls};
 use k8s_openapi::api::core::v1::Node;
@@ -13,14 +19,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::images;
-use crate::access::revoke;
-use crate::admin::drain::{self, Patience, Workloads};
-use crate::admin::{quorum, removal, status};
-use crate::args::LeaveArgs;
-use crate::machine::member::{self, Member};
-use crate::machine::systemd;
-use crate::progress::Progress;
-use crate::{Error, kubeconfig, machine};
+use crate::member::{self, Member};
+use crate::{Error, systemd};
 
 /// How long one master may take to send its status.
 const STATUS_DEADLINE: Duration = Duration::from_secs(5);
@@ -110,12 +110,12 @@ impl Departure {
         }
         // The cluster works. To stop its master without removing it could end that, so --force does not overrule these errors.
         let has_seat = master.is_some();
-        let failed = |error: Error| if has_seat { Obstacle::Failed(error.to_string()) } else { error.into() };
+        let failed = |error: commands::Error| if has_seat { Obstacle::Failed(error.to_string()) } else { error.into() };
         if let Some(Seat { id, .. }) = master {
             removal::check_releases(&views).map_err(failed)?;
             match removal::request(&client, &id.to_string(), true).await {
                 Ok(_) => {}
-                Err(Error::Client(client::Error::Api { code: 409, message, .. })) => {
+                Err(commands::Error::Client(client::Error::Api { code: 409, message, .. })) => {
                     return Err(Obstacle::NeededForQuorum(message));
                 }
                 Err(error) => return Err(failed(error)),
@@ -204,17 +204,16 @@ impl Departure {
     pub async fn revoke(&self, progress: &mut Progress) -> Vec<String> {
         progress.begin("revoke certificates");
         let mut notes = Vec::new();
-        let installed = revoke::certificate_in(Path::new(machine::KUBECONFIG)).ok();
+        let installed = revoke::certificate_in(Path::new(paths::KUBECONFIG)).ok();
         if let Some(own) = installed.filter(|own| own.groups.iter().any(|it| it == names::GROUP_ADMINISTRATORS))
-            && kubeconfig::member::installed_id().is_some()
+            && crate::kubeconfig::installed_id().is_some()
             && !self.is_clone
         {
             notes.push(match revoke::on_departure(&self.client, Target::Certificate(own)).await {
-                Ok(_) => format!(
-                    "Revoked the certificate in {}. `barque access` lists any earlier ones.",
-                    machine::KUBECONFIG
-                ),
-                Err(error) => format!("Warning: copies of {} stay valid: {error}.", machine::KUBECONFIG),
+                Ok(_) => {
+                    format!("Revoked the certificate in {}. `barque access` lists any earlier ones.", paths::KUBECONFIG)
+                }
+                Err(error) => format!("Warning: copies of {} stay valid: {error}.", paths::KUBECONFIG),
             });
         }
         if let Some(name) = &self.node_name
@@ -236,11 +235,11 @@ impl Departure {
             .deadline(quorum::DEADLINE)
             .repeatable();
         match quorum::guard(&self.client, self.client.json(call)).await {
-            Err(Error::Client(error)) if error.is_not_found() || error.is_conflict() => Ok(None),
-            Err(Error::Client(error)) if error.code() == Some(403) => Ok(Some(format!(
+            Err(commands::Error::Client(error)) if error.is_not_found() || error.is_conflict() => Ok(None),
+            Err(commands::Error::Client(error)) if error.code() == Some(403) => Ok(Some(format!(
                 "The Node object remains ({error}). As an administrator, run:\n  kubectl delete node {name}"
             ))),
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
             Ok(_) => {
                 // The garbage collector does the same, but only after a minute in which they would still show as Running.
                 if let Err(error) = drain::delete_remaining_pods(&self.client, name).await {
@@ -259,7 +258,7 @@ fn connect(member: &Member, seen: &[String]) -> Result<Client, Error> {
     let identity = member.identity()?.ok_or_else(|| Error::Machine("this machine has no credentials".into()))?;
     let of_master = member.master.iter().flat_map(|own| [&own.api].into_iter().chain(&own.joined_through));
     let of_node = member.node.iter().flat_map(|node| &node.masters);
-    let addresses = member::distinct_addresses(seen.iter().chain(of_master).chain(of_node).cloned())?;
+    let addresses = kubeconfig::servers::parse_distinct(seen.iter().chain(of_master).chain(of_node).cloned())?;
     let credential = match member.master.as_ref().filter(|_| identity.node_file.is_none()) {
         Some(own) => master::temporary_administrator(&own.dir)?.1,
         None => identity.credential,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use client::{Call, Client};
+use commands::admin::quorum;
 use explain::images::LastCopies;
 use explain::text::printable;
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::admin::quorum;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,6 @@ async fn last_copies(client: &Client, node: &str) -> Result<LastCopies, Error> {
     let call = Call::get(format!("/barque/v1/status?leaving={node}")).deadline(quorum::DEADLINE);
     let status = client.json(call).await?;
     let Some(copies) = status.get("last_image_copies") else { return Ok(LastCopies::default()) };
-    LastCopies::deserialize(copies).map_err(|error| {
-        Error::Client(client::Error::Answer { what: "the node's images".into(), reason: error.to_string() })
-    })
+    LastCopies::deserialize(copies)
+        .map_err(|error| client::Error::Answer { what: "the node's images".into(), reason: error.to_string() }.into())
 }

@@ -10,13 +10,13 @@ mod images;
 
 use std::path::{Path, PathBuf};
 
+use commands::args::LeaveArgs;
+use commands::progress::Progress;
+use commands::{docs, paths};
 use serde::{Deserialize, Serialize};
 
-use crate::args::LeaveArgs;
-use crate::machine::member::{self, Member};
-use crate::machine::{self, systemd};
-use crate::progress::Progress;
-use crate::{Error, docs, kubeconfig};
+use crate::member::{self, Member};
+use crate::{Error, kubeconfig, root, systemd};
 use departure::{Departure, Obstacle};
 
 /// Exists while a `leave` is unfinished. `init` and `join` refuse to run then.
@@ -52,7 +52,7 @@ impl Journal {
 
 /// Leaves the cluster.
 pub async fn run(args: LeaveArgs) -> Result<(), Error> {
-    let _lock = machine::lock("leave")?;
+    let _lock = root::lock("leave")?;
     let mut progress = Progress::new();
     if args.stop_only {
         return cleanup::stop_serving(&mut progress).await;
@@ -97,8 +97,7 @@ pub async fn run(args: LeaveArgs) -> Result<(), Error> {
         journal.save()?;
     }
     progress.begin(if args.delete_data { "delete data and configuration" } else { "archive data and configuration" });
-    remaining
-        .extend(kubeconfig::member::uninstall(journal.cluster.as_deref())?.iter().map(|it| format!("Warning: {it}.")));
+    remaining.extend(kubeconfig::uninstall(journal.cluster.as_deref())?.iter().map(|it| format!("Warning: {it}.")));
     let outcome = data::retire(&journal.member, &journal.archive, Path::new(JOURNAL), args.delete_data)?;
     progress.done();
     println!("This machine has left the cluster.");
@@ -146,7 +145,7 @@ async fn check_services(member: &Member) -> Result<(), Error> {
     let has_master = member.master.as_ref().is_some_and(|own| own.id.is_some());
     let has_node = member.node.as_ref().is_some_and(|node| node.record.is_some());
     for (unit, is_known, file) in
-        [(systemd::MASTER, has_master, machine::MASTER_CONFIG), (systemd::NODE, has_node, machine::NODE_CONFIG)]
+        [(systemd::MASTER, has_master, paths::MASTER_CONFIG), (systemd::NODE, has_node, paths::NODE_CONFIG)]
     {
         if !is_known && systemd::state(unit).await?.active_state == "active" {
             return Err(refusal(&format!(

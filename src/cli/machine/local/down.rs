@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use commands::args::DownArgs;
+use commands::progress::Progress;
 use config_model::RuntimeChoice;
 
 use crate::Error;
-use crate::args::DownArgs;
 use crate::local::layout::{self, Layout};
 use crate::local::location::{self, Origin};
 use crate::local::{process, purge};
-use crate::progress::Progress;
 
 /// How long a process may take to end by itself: a master drains its requests first.
 const TIMEOUT: Duration = Duration::from_secs(8);

@@ -1,7 +1,7 @@
 //! The layout of a local cluster: its processes, their ports, and the places of their files.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use base::claims::{Claims, ranges_dir};
@@ -271,12 +271,10 @@ pub fn kubeconfig_path(dir: &Path) -> PathBuf {
     dir.join("kubeconfig")
 }
 
-/// Removes a file, if it is there.
-pub fn remove_if_present(path: &Path) -> Result<(), Error> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", path)(error)),
-        _ => Ok(()),
-    }
+/// Whether two paths lead to one folder.
+pub fn is_same_folder(one: &Path, other: &Path) -> bool {
+    let inode = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    one == other || (inode(one).is_some() && inode(one) == inode(other))
 }
 
 /// The folder as an absolute path, so that processes started elsewhere find it.

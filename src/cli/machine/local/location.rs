@@ -8,7 +8,7 @@ use master::config::MasterFile;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
-use crate::local::layout::{self, Layout};
+use crate::local::layout::{self, Layout, is_same_folder};
 use crate::local::process;
 
 /// The file with the folder's last known location.
@@ -45,15 +45,10 @@ impl Location {
     }
 }
 
-/// Whether two paths lead to one folder.
-pub fn is_same_folder(one: &Path, other: &Path) -> bool {
-    one == other || Location::of(one).zip(Location::of(other)).is_some_and(|(one, other)| one.is_same_folder(&other))
-}
-
 /// How the cluster in `dir` came to its location.
 ///
 /// # Errors
-/// [`Error::File`] and [`Error::Parse`] when its files cannot be read.
+/// [`commands::Error::File`] and [`commands::Error::Parse`] when its files cannot be read.
 pub fn origin(dir: &Path, layout: &Layout) -> Result<Origin, Error> {
     let file = dir.join(FILE);
     if file.exists() {
@@ -84,7 +79,7 @@ pub fn origin(dir: &Path, layout: &Layout) -> Result<Origin, Error> {
 /// next.
 ///
 /// # Errors
-/// [`Error::File`] when it cannot be written.
+/// [`commands::Error::File`] when it cannot be written.
 pub fn record_origin(dir: &Path, origin: &Origin) -> Result<(), Error> {
     let file = dir.join(FILE);
     let known = match origin {
@@ -102,7 +97,7 @@ pub fn record_origin(dir: &Path, origin: &Origin) -> Result<(), Error> {
 /// Records the folder's present location.
 ///
 /// # Errors
-/// [`Error::File`] when it cannot be written.
+/// [`commands::Error::File`] when it cannot be written.
 pub fn record_location(dir: &Path) -> Result<(), Error> {
     let here = Location::of(dir).ok_or_else(|| Error::file("find", dir)(std::io::ErrorKind::NotFound.into()))?;
     let file = dir.join(FILE);

@@ -6,5 +6,6 @@ pub(crate) mod location;
 pub(crate) mod process;
 pub(crate) mod purge;
 pub(crate) mod relocation;
+pub(crate) mod status;
 pub(crate) mod supervisor;
 pub(crate) mod up;

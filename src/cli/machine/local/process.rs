@@ -15,8 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::daemons::{notify, session};
-use crate::local::layout::{log_path, process_dir};
-use crate::local::location::is_same_folder;
+use crate::local::layout::{is_same_folder, log_path, process_dir};
 
 /// The file in a process's folder that names it.
 const FILE: &str = "process.json";

@@ -4,8 +4,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::local::layout::{self, GATEWAY, Layout, remove_if_present};
-use crate::{Error, kubeconfig};
+use commands::files::remove_if_present;
+use commands::kubeconfig;
+
+use crate::Error;
+use crate::local::layout::{self, GATEWAY, Layout};
 
 /// What may be prepared in the folder of a process before its first start: its configuration, and mounts for volumes.
 const PREPARED: [&str; 3] = ["config.json", "agent", "lost+found"];

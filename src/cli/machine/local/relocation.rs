@@ -4,14 +4,16 @@
 
 use std::path::{Path, PathBuf};
 
+use commands::files::remove_if_present;
+use commands::kubeconfig;
+use commands::progress::Progress;
 use master::Member;
 use master::config::{MasterFile, PortFile};
 
+use crate::Error;
 use crate::local::down;
-use crate::local::layout::{self, GATEWAY, Layout, LocalMaster, remove_if_present};
+use crate::local::layout::{self, GATEWAY, Layout, LocalMaster};
 use crate::local::location::{self, Origin};
-use crate::progress::Progress;
-use crate::{Error, kubeconfig};
 
 /// Updates the files of a cluster that was moved or copied, before anything is started from them, and returns its
 /// layout.

@@ -31,7 +31,7 @@ impl Supervisor {
     /// once it has ended.
     ///
     /// # Errors
-    /// [`Error::File`] when it cannot be started.
+    /// [`commands::Error::File`] when it cannot be started.
     pub fn ensure_started(&mut self, name: &str, arguments: &[&str]) -> Result<(), Error> {
         if !self.processes.iter().any(|process| process.name == name) {
             let arguments = arguments.iter().map(|argument| (*argument).to_owned()).chain(self.flags.clone()).collect();
@@ -43,7 +43,7 @@ impl Supervisor {
     /// Starts every process that ran before this command and has ended.
     ///
     /// # Errors
-    /// [`Error::Ended`] for one that this command started; [`Error::File`] when one cannot be started.
+    /// [`Error::Ended`] for one that this command started; [`commands::Error::File`] when one cannot be started.
     pub fn restart_ended(&mut self) -> Result<(), Error> {
         for supervised in &mut self.processes {
             if process::standing(&self.dir, &supervised.name) != Standing::Gone {

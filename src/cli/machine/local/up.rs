@@ -6,6 +6,10 @@ use std::time::{Duration, Instant};
 
 use client::kubeconfig::Server;
 use client::{Address, Call, Client, Endpoints};
+use commands::admin::token;
+use commands::args::UpArgs;
+use commands::kubeconfig;
+use commands::progress::Progress;
 use config_model::RuntimeChoice;
 use configuration::NodeFile;
 use identity::{Authority, JoinRole, JoinToken, ReloadableCert, tls};
@@ -13,14 +17,11 @@ use master::config::{JoinFile, MasterFile, PortFile, TimersFile};
 use objects::{CompactSort, conditions};
 use serde_json::Value;
 
-use crate::admin::{status, token};
-use crate::args::UpArgs;
+use crate::Error;
 use crate::local::layout::{self, GATEWAY, Layout, LocalMaster};
 use crate::local::process::{self, Standing};
 use crate::local::supervisor::Supervisor;
-use crate::local::{location, purge, relocation};
-use crate::progress::Progress;
-use crate::{Error, kubeconfig};
+use crate::local::{location, purge, relocation, status};
 
 /// How long a phase may take before `up` gives up; a cold disk may be slow, a cluster that needs longer is broken.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -361,11 +362,11 @@ impl Up {
                 return Ok(());
             }
             if began.elapsed() > TIMEOUT {
-                return Err(Error::Slow {
+                return Err(Error::Command(commands::Error::Slow {
                     phase: what.to_owned(),
                     seconds: TIMEOUT.as_secs(),
                     hint: format!("see {}", layout::log_path(&self.dir, name).display()),
-                });
+                }));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -388,7 +389,7 @@ impl Up {
         let servers =
             std::iter::once(server("barque", self.layout.gateway)).chain(masters).collect::<Result<Vec<_>, Error>>()?;
         let file = kubeconfig::assemble(servers, &cluster, &admin.authority, admin.credential.clone())?;
-        kubeconfig::replace(&path, file)
+        Ok(kubeconfig::replace(&path, file)?)
     }
 }
 

@@ -1,12 +1,12 @@
 //! `barque master rebuild`: goes on with one master after the quorum is lost for good.
 
+use commands::args::{MasterRebuildArgs, Output};
+use commands::progress::Progress;
 use master::config::MasterFile;
 use master::{RebuildRequest, Rebuilt};
 use serde_json::json;
 
 use crate::Error;
-use crate::args::{MasterRebuildArgs, Output};
-use crate::progress::Progress;
 
 /// Rebuilds the cluster, or says what it would go on with.
 pub async fn run(args: MasterRebuildArgs) -> Result<(), Error> {

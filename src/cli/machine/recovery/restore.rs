@@ -7,14 +7,14 @@
 use std::path::Path;
 
 use backups::site::Site;
+use commands::args::{MasterRestoreArgs, Output};
+use commands::progress::Progress;
 use master::config::MasterFile;
 use master::consensus_backup::Head;
 use serde_json::json;
 
 use crate::Error;
-use crate::admin::backup_store::site;
-use crate::args::{MasterRestoreArgs, Output};
-use crate::progress::Progress;
+use crate::recovery::site;
 
 /// Restores the cluster's state. With `--dry-run`, only checks that this is possible.
 pub async fn run(args: MasterRestoreArgs) -> Result<(), Error> {

@@ -11,13 +11,14 @@ use std::path::Path;
 
 use backup_model::text;
 use backups::site::{ClaimFate, Images, Machines, Plan, Request, Site};
+use commands::admin::backup_store::{images, recovery_file};
+use commands::args::SiteArgs;
+use commands::docs;
 use explain::text::{counted, names, printable};
 use jiff::Timestamp;
 use objects::records::api_names::ApiName;
 
-use super::args::SiteArgs;
-use super::{images, recovery_file};
-use crate::{Error, docs};
+use crate::Error;
 
 /// Reads the recovery file, and combines it with the flags.
 pub fn request(file: &Path, args: &SiteArgs) -> Result<Request, Error> {

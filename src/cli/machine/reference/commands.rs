@@ -1,10 +1,10 @@
 //! `docs/reference/commands.md`, from the definition of the command line.
 
 use clap::{Arg, Command, CommandFactory};
+use commands::args::help::GROUPS;
+use commands::args::{Cli, examples};
 
 use super::{code_list, inline};
-use crate::args::help::GROUPS;
-use crate::args::{Cli, examples};
 
 const HEAD: &str = "\
 # Command reference

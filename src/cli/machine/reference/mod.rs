@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Compares a page with what was generated; with `BARQUE_WRITE_DOCUMENTS` set, writes it first.
 fn assert_current(page: &str, generated: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").join(page);
     if std::env::var_os("BARQUE_WRITE_DOCUMENTS").is_some() {
         std::fs::write(&path, generated).expect("the page is writable");
     }

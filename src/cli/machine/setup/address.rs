@@ -4,9 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
 use client::Address;
+use commands::args::Roles;
 use nix::net::if_::InterfaceFlags;
-
-use super::args::Roles;
 
 /// Name prefixes of interfaces that lead only to this machine's containers and virtual machines.
 const LOCAL_INTERFACES: [&str; 13] = [

@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use client::Address;
+use commands::paths::{CONFIG_DIR, MASTER_DIR, NODE_DIR};
 use master::Network;
 use master::config::MasterFile;
 use serde_json::json;
 
 use super::address::wildcard;
 use crate::Error;
-use crate::machine::doctor::Ports;
-use crate::machine::{CONFIG_DIR, MASTER_DIR, NODE_DIR};
+use crate::doctor::Ports;
 
 /// The start of a generated file; the cluster's id follows.
 const HEADER: &str = "# Written by `barque init` or `barque join` for cluster ";

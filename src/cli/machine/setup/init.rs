@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use backups::site::{Request, Site};
 use client::Invitation;
+use commands::admin::{api_address, api_names, token};
+use commands::args::InitArgs;
+use commands::progress::Progress;
 use identity::{JoinRole, files};
 use jiff::SignedDuration;
 use master::Network;
 use objects::records::api_names::{ApiName, ApiNames, NameChange};
 
-use super::args::InitArgs;
 use super::config_files::Settings;
 use super::installation::{Installation, unchanged};
 use super::steps::{Admin, Setup};
 use super::summary::{self, HIGHLY_AVAILABLE};
 use super::{address, name, ranges, refused};
-use crate::admin::backup_store::site;
-use crate::admin::{api_address, api_names, token};
-use crate::progress::Progress;
-use crate::{Error, machine};
+use crate::recovery::site;
+use crate::{Error, root};
 
 const TOKEN_LIFE: Duration = Duration::from_hours(24);
 /// A saved token is printed again only if it is valid for this long.
@@ -34,7 +34,7 @@ pub fn marker(master_dir: &Path) -> PathBuf {
 
 /// Runs the command.
 pub async fn run(args: InitArgs) -> Result<(), Error> {
-    let _lock = machine::lock("init")?;
+    let _lock = root::lock("init")?;
     let mut setup = Setup { progress: Progress::new(), found: Installation::read()?, roles: args.role };
     let outcome = Box::pin(init(&mut setup, &args)).await;
     setup.conclude(outcome)
@@ -95,7 +95,7 @@ async fn init(setup: &mut Setup, args: &InitArgs) -> Result<(), Error> {
     let masters = setup.finish(&settings).await?.members.len();
     let invitation = invite(&admin, &marker, HIGHLY_AVAILABLE.saturating_sub(masters)).await?;
     let command = invitation.as_ref().map(|invitation| format!("barque join {}", invitation.expose()));
-    println!("{}", machine::doctor::drbd().await.message);
+    println!("{}", crate::doctor::drbd().await.message);
     println!("{}", summary::next_steps(masters, command.as_deref()));
     println!("\n{}", summary::SAFEGUARDS);
     if let Some(expires) = invitation.and_then(|invitation| invitation.expires) {
@@ -190,8 +190,8 @@ async fn invite(admin: &Admin, marker: &Path, missing: usize) -> Result<Option<I
         match token::uses_left(&admin.client, &saved.token).await {
             Ok(left) => return Ok((left > 0).then_some(saved)),
             // It was revoked, or `init` was interrupted before it was registered. Nobody may use it later.
-            Err(Error::Client(error)) if error.is_not_found() => {}
-            Err(error) => return Err(error),
+            Err(commands::Error::Client(error)) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
         }
     }
     files::write_private(marker, fresh.expose().as_bytes())?;

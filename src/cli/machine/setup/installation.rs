@@ -4,17 +4,17 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use client::Address;
+use commands::args::{MachineArgs, Roles};
+use commands::paths::{CONFIG_DIR, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
 use configuration::NodeFile;
 use identity::JoinToken;
 use master::config::MasterFile;
 use node::join::Issuer;
 use serde::de::DeserializeOwned;
 
-use super::args::{MachineArgs, Roles};
 use super::{config_files, name, refused};
 use crate::Error;
-use crate::machine::doctor::Ports;
-use crate::machine::{CONFIG_DIR, MASTER_CONFIG, MASTER_DIR, NODE_CONFIG, NODE_DIR};
+use crate::doctor::Ports;
 
 /// The origin of a configuration file.
 #[derive(Debug, Default, PartialEq, Eq)]

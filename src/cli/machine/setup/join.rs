@@ -8,20 +8,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::{Endpoints, Invitation};
+use commands::args::{JoinArgs, Roles};
+use commands::files::remove_if_present;
+use commands::progress::Progress;
 use identity::{JoinRole, files};
 use jiff::Timestamp;
 use master::{JoinOptions, Network, Precheck, PrecheckRequest};
 use tokio::net::TcpStream;
 
-use super::args::{JoinArgs, Roles};
 use super::config_files::Settings;
 use super::installation::Installation;
 use super::steps::{self, DEADLINE, Setup};
 use super::{address, init, name, ranges, refused, summary};
 use crate::Error;
-use crate::local::layout::remove_if_present;
-use crate::machine::{self, systemd};
-use crate::progress::Progress;
+use crate::{root, systemd};
 
 /// Covers an election, and is short enough for a wrong address to be reported soon.
 const CHECK_DEADLINE: Duration = Duration::from_secs(8);
@@ -31,7 +31,7 @@ const SECRET_LENGTH: usize = 32;
 
 /// Runs the command.
 pub async fn run(args: JoinArgs) -> Result<(), Error> {
-    let _lock = machine::lock("join")?;
+    let _lock = root::lock("join")?;
     let invitation = read_invitation(&args)?;
     let roles = choose_roles(args.role, invitation.token.role()).map_err(refused)?;
     let mut setup = Setup { progress: Progress::new(), found: Installation::read()?, roles };

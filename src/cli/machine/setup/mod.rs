@@ -5,8 +5,6 @@
 //! refused join leaves neither a configuration file nor a service behind.
 
 pub(crate) mod address;
-#[path = "../../commands/args/setup.rs"]
-pub mod args;
 mod config_files;
 pub mod init;
 mod installation;

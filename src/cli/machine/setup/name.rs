@@ -2,10 +2,9 @@
 
 use std::net::IpAddr;
 
+use commands::args::Roles;
 use identity::JoinRole;
 use master::NameHolder;
-
-use super::args::Roles;
 
 /// The limit of the label `kubernetes.io/hostname`.
 const LENGTH_MAX: usize = 63;

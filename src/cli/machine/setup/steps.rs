@@ -6,6 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{Call, Client, Endpoints};
+use commands::admin::token;
+use commands::args::Roles;
+use commands::kubeconfig;
+use commands::paths::{self, MASTER_CONFIG, NODE_CONFIG};
+use commands::progress::Progress;
 use configuration::first_start;
 use health::facts::Facts;
 use identity::{CaBundle, JoinRole, JoinToken, ReloadableCert, tls};
@@ -14,15 +19,11 @@ use node::join::Joining;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::args::Roles;
 use super::config_files::{self, Settings};
 use super::installation::{Installation, api_address};
 use super::{proxy_file, refused, summary};
 use crate::Error;
-use crate::admin::token;
-use crate::kubeconfig::{self, member};
-use crate::machine::{self, MASTER_CONFIG, NODE_CONFIG, doctor, systemd};
-use crate::progress::Progress;
+use crate::{doctor, systemd};
 
 /// The limit of each wait: for a join, a unit, or readiness.
 pub const DEADLINE: Duration = Duration::from_secs(90);
@@ -155,7 +156,7 @@ impl Setup {
     /// Writes the kubeconfig, waits until it shows this machine ready, and prints the state of the cluster.
     pub async fn finish(&mut self, settings: &Settings) -> Result<Facts, Error> {
         self.progress.begin("Writing the kubeconfig");
-        let installed = member::install().await?;
+        let installed = crate::kubeconfig::install().await?;
         self.progress.done();
         for line in installed.lines() {
             eprintln!("    {line}");
@@ -164,7 +165,7 @@ impl Setup {
             eprintln!("    The services use the proxy and CA variables in {}.", egress::ENVIRONMENT_FILE);
         }
         self.progress.begin("Waiting until this machine is ready");
-        let (client, _) = kubeconfig::administrator(&[machine::KUBECONFIG.into()])?;
+        let (client, _) = kubeconfig::administrator(&[paths::KUBECONFIG.into()])?;
         let node = self.roles.has_node().then_some(settings.name.as_str());
         let began = Instant::now();
         let facts = loop {

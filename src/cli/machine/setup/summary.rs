@@ -2,10 +2,9 @@
 
 use std::net::IpAddr;
 
+use commands::args::Roles;
 use health::capacity::describe_capacity;
 use health::facts::Facts;
-
-use super::args::Roles;
 
 /// The fewest masters that tolerate a failure.
 pub const HIGHLY_AVAILABLE: usize = 3;

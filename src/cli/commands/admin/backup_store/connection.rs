@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use backup_model::api::{ClaimName, ForeignBackups, Request, STORE};
-use backup_model::{Backup, Overview, Record};
-use bucket::Relay;
+use backup_model::job::Operation;
+use backup_model::{Backup, Overview, Record, RepositoryRef};
 use client::{Call, Client};
 use http::Method;
 use jiff::Timestamp;
@@ -18,9 +18,9 @@ use serde_json::json;
 use super::args::ClusterArgs;
 use super::errors::{refused, request_error};
 use super::foreign;
-use crate::Error;
 use crate::admin::quorum;
 use crate::insight::request;
+use crate::{Error, RepositoryRead};
 
 /// This is long because a master may have to wait for the store.
 const DEADLINE: Duration = Duration::from_secs(45);
@@ -98,13 +98,10 @@ impl Connection {
         self.send(Self::call(&Request::Records(Some(claim.clone())))).await
     }
 
-    /// Returns a client that reads the store's files through a master.
-    pub fn files(&self) -> Relay {
-        match &self.foreign {
-            Some(backups) => Relay::to_foreign_store(self.client.clone(), &backups.recovery.store),
-            // The last two arguments are for a node that runs a backup: the name of its run, and presigned URLs.
-            None => Relay::new(self.client.clone(), "", None),
-        }
+    /// Describes an operation that reads a repository through a master.
+    pub fn repository_read(&self, repository: RepositoryRef, operation: Operation) -> RepositoryRead {
+        let foreign_store = self.foreign.as_ref().map(|backups| backups.recovery.store.clone());
+        RepositoryRead { client: self.client.clone(), foreign_store, repository, operation }
     }
 
     /// With `--from`, redirects a request that reads backups to the other cluster's store. Other requests, such as

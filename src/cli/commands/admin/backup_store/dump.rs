@@ -4,8 +4,6 @@
 //! The backups are in the backup store, in encrypted repositories in restic's format. A *record* lists the backups of
 //! one claim, its `subject`. A name has several records if its claim was deleted and created again.
 
-use std::sync::Arc;
-
 use backup_model::RepositoryRef;
 use backup_model::api::Request;
 use backup_model::job::{Data, Operation};
@@ -13,11 +11,12 @@ use backup_model::job::{Data, Operation};
 use super::args::DumpArgs;
 use super::connection::{Connection, newest_backup};
 use super::errors::refused;
-use crate::Error;
+use crate::{Error, Host};
 
 const NO_DUMP: &str = "none of these backups has a dump: annotate the claim's pod with dump.backup.barque/command";
 
-pub async fn run(args: DumpArgs) -> Result<(), Error> {
+pub async fn run(args: DumpArgs, host: Host) -> Result<(), Error> {
+    let machine = host.machine("backup dump")?;
     let connection = Connection::open(&args.cluster)?;
     let claim = connection.claim_name(args.namespace.as_deref(), &args.claim);
     let mut records = connection.records(&claim).await?;
@@ -33,18 +32,10 @@ pub async fn run(args: DumpArgs) -> Result<(), Error> {
     // The generation selects the repository: a claim gets a new one whenever damage is found in the previous one.
     let password = connection.ask(Request::Password(record.subject.clone())).await?;
     let repository = RepositoryRef { subject: record.subject.clone(), generation: backup.generation, password };
-    print_dump(&connection, repository, backup.dump.clone().unwrap_or_default()).await
-}
 
-/// Downloads the snapshot of a dump through a master, and writes it to standard output.
-async fn print_dump(connection: &Connection, source: RepositoryRef, snapshot: String) -> Result<(), Error> {
     // The target `Data::Dump` sends the data to standard output.
-    let operation = Operation::Restore { snapshot, target: Some(Data::Dump) };
-    let store = Box::new(connection.files());
-    let no_input = Box::new(std::io::empty());
-    let runtime = tokio::runtime::Handle::current();
-    // The last argument would monitor the progress, which this command does not show.
-    let download = move || repository::execute(store, &source, operation, no_input, runtime, &Arc::default());
-    base::blocking(download).await.map_err(refused)?;
+    let operation = Operation::Restore { snapshot: backup.dump.clone().unwrap_or_default(), target: Some(Data::Dump) };
+    let result = machine.read_repository(connection.repository_read(repository, operation), &mut |_| ()).await?;
+    result.map_err(|error| refused(error.message))?;
     Ok(())
 }

@@ -14,20 +14,18 @@ mod foreign;
 pub mod images;
 pub(crate) mod list;
 pub(crate) mod overview;
-mod recovery_file;
+pub mod recovery_file;
 pub(crate) mod restore;
 mod runs;
-#[path = "../../../machine/recovery/site.rs"]
-pub(crate) mod site;
 pub(crate) mod withdrawal;
 
 use backup_model::Task;
 
 use self::args::StoreCommand;
-use crate::Error;
+use crate::{Error, Host};
 
 /// Runs one of the commands below `barque backup`.
-pub async fn run(command: StoreCommand) -> Result<(), Error> {
+pub async fn run(command: StoreCommand, host: Host) -> Result<(), Error> {
     match command {
         StoreCommand::Enable(args) => enable::enable(*args).await,
         StoreCommand::Disable(args) => enable::disable(args).await,
@@ -36,6 +34,6 @@ pub async fn run(command: StoreCommand) -> Result<(), Error> {
         StoreCommand::Drill(args) => runs::run(Task::Drill, args).await,
         StoreCommand::Prune(args) => runs::run(Task::Prune, args).await,
         StoreCommand::Cancel(args) => cancel::run(args).await,
-        StoreCommand::Dump(args) => dump::run(args).await,
+        StoreCommand::Dump(args) => dump::run(args, host).await,
     }
 }

@@ -44,7 +44,7 @@ pub async fn run(args: DrainArgs) -> Result<(), Error> {
         return Ok(());
     }
     if needs_consent && !(std::io::stdin().is_terminal() && progress::confirm("Drain all the same?")) {
-        return Err(Error::Machine(format!(
+        return Err(Error::Failed(format!(
             "the drain of node {name} would lose these for good, so nothing was changed. Save what you need, and add \
              --accept-data-loss"
         )));
@@ -74,7 +74,7 @@ fn find<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node, Error> {
         None if known.is_empty() => "The cluster has no nodes.".to_owned(),
         None => format!("The nodes are {}.", names(&known)),
     };
-    Err(Error::Machine(printable(&format!("node {name} was not found. {hint}"))))
+    Err(Error::Failed(printable(&format!("node {name} was not found. {hint}"))))
 }
 
 /// The effects on the workloads and the problems of a plan, each block followed by an empty line.
@@ -124,7 +124,7 @@ async fn drain(client: &Client, node: &str, patience: Patience) -> Result<Draine
     let outcome = tokio::select! {
         outcome = quorum::guard(client, evictions::run(client, node, patience, &mut progress)) => outcome,
         Ok(()) = tokio::signal::ctrl_c() => {
-            Err(Error::Machine("interrupted; moves that have begun go on".to_owned()))
+            Err(Error::Failed("interrupted; moves that have begun go on".to_owned()))
         }
     };
     match outcome {
@@ -134,7 +134,7 @@ async fn drain(client: &Client, node: &str, patience: Patience) -> Result<Draine
         }
         Err(error) => {
             progress.fail();
-            Err(Error::Machine(format!(
+            Err(Error::Failed(format!(
                 "failed to drain node {node}: {error}\nSee `barque why node/{node}`. Run `barque drain {node}` again to \
                  continue, or `kubectl uncordon {node}` to cancel"
             )))

@@ -109,7 +109,7 @@ pub async fn run(client: &Client, node: &str, patience: Patience, progress: &mut
             return Err(evictor.timed_out(&left, began.elapsed()));
         }
         if client.get(&path).await?["spec"]["unschedulable"] != true {
-            return Err(Error::Machine(format!("node {node} was uncordoned, which cancels the drain")));
+            return Err(Error::Failed(format!("node {node} was uncordoned, which cancels the drain")));
         }
         if patience.spares_last_working_pods {
             left.iter().try_for_each(|pod| check_replaceable(pod, base::clock::now()))?;
@@ -132,7 +132,7 @@ fn check_replaceable(pod: &Pod, now: Timestamp) -> Result<(), Error> {
     if !is_lasting || !is_recent || pod.metadata.deletion_timestamp.is_some() {
         return Ok(());
     }
-    Err(Error::Machine(format!(
+    Err(Error::Failed(format!(
         "pod {} keeps running, because {}. Correct that and wait a minute, or add --accept-outage to evict it",
         Evicted::of(pod),
         printable(detail.trim_end_matches('.'))
@@ -226,7 +226,7 @@ impl Evictor<'_> {
         let mut refusal = printable(&error.to_string());
         if error.code() == Some(403) {
             let remedy = format!("an administrator can run `barque drain {}`", self.node);
-            return Err(Error::Machine(format!("failed to evict pod {pod}: {refusal}; {remedy}")));
+            return Err(Error::Failed(format!("failed to evict pod {pod}: {refusal}; {remedy}")));
         }
         if let Some(failure) = failed_move {
             refusal += &format!("; it could not move: {failure}");
@@ -250,7 +250,7 @@ impl Evictor<'_> {
             };
             message += &format!("\n  {name}: {reason}");
         }
-        Error::Machine(message)
+        Error::Failed(message)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Drains a node through evictions, for `barque drain`, `barque leave` and the dashboard. Only the command's plan needs
 //! more than the node's own permissions.
 
-pub mod command;
+pub(crate) mod command;
 mod evictions;
 mod turns;
 
@@ -80,7 +80,7 @@ pub async fn await_takeovers(client: &Client, node: &str, given_up: &[String], t
         };
         if Instant::now() >= end {
             let remedy = "see `barque volume list`, and uncordon the node with its other copy";
-            return Err(Error::Machine(format!("no other node has taken over {}: {remedy}", describe(volume))));
+            return Err(Error::Failed(format!("no other node has taken over {}: {remedy}", describe(volume))));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -5,31 +5,20 @@
 mod group;
 mod report;
 
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use client::{Address, Call, Client, Endpoints, Kubeconfig};
-use config_model::RuntimeChoice;
-use health::observation::{Local, Observation};
+use client::{Call, Client, Kubeconfig};
+use health::observation::Observation;
 use health::survey::{self, Survey};
-use identity::{ReloadableCert, tls};
 
 use crate::args::{CheckLevel, Output, StatusArgs};
-use crate::local::layout::{self, Layout};
-use crate::local::location::{self, Origin};
-use crate::local::process;
-use crate::{Error, kubeconfig, refusal};
+use crate::{Error, Host, kubeconfig, paths, refusal};
 
 pub use health::finding::{Finding, Severity};
 pub use health::survey::{View, best, is_outside, masters, route};
-pub use report::ApiAddress;
-use report::Report;
+pub use report::{ApiAddress, Report};
 
-/// The folder of a local cluster, if none is named.
-const DIR: &str = ".barque";
-/// Interval between updates of the live status.
-const POLL_INTERVAL: Duration = Duration::from_millis(1_000);
 /// Interval between surveys while a master may have just died.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the status waits for the list of backups, and for that of volumes.
@@ -39,18 +28,15 @@ const WORKLOADS_UNKNOWN: &str =
     "no master reports on workloads. Upgrade the masters to 0.5.0 or later, or try again if they have just started";
 
 /// Shows the status once.
-pub async fn run(args: StatusArgs) -> Result<(), Error> {
-    let dir = layout::absolute(&args.dir)?;
-    let places = kubeconfig::places(args.kubeconfig.clone());
-    // If no local cluster is named or found, it is that of kubectl.
-    let nothing_here = args.dir == Path::new(DIR) && Layout::load(&dir)?.is_none();
-    let is_named = args.kubeconfig.is_some() || nothing_here && places.iter().any(|path| path.exists());
-    let report = if is_named {
-        let (client, _) = kubeconfig::administrator(&places)?;
-        let survey = survey::survey(&client).await.map_err(with_alternative)?;
-        report(&client, &mut observe(survey, &places), |_| None).await
-    } else {
-        local(&dir).await?
+pub async fn run(args: StatusArgs, host: Host) -> Result<(), Error> {
+    let report = match local_report(&args, host).await? {
+        Some(report) => report,
+        None => {
+            let places = kubeconfig::places(args.kubeconfig.clone());
+            let (client, _) = kubeconfig::administrator(&places)?;
+            let survey = survey::survey(&client).await.map_err(with_alternative)?;
+            report(&client, &mut observe(survey, &places), |_| None).await
+        }
     };
     match args.output {
         Output::Json => {
@@ -72,6 +58,15 @@ pub async fn run(args: StatusArgs) -> Result<(), Error> {
     check(&findings, level)
 }
 
+/// The report of the local cluster, which `barque up` runs; `None` if the command is about the cluster of a kubeconfig.
+async fn local_report(args: &StatusArgs, host: Host) -> Result<Option<Report>, Error> {
+    let is_dir_named = args.dir != Path::new(paths::LOCAL_CLUSTER_DIR);
+    if args.kubeconfig.is_some() || (matches!(host, Host::Workstation) && !is_dir_named) {
+        return Ok(None);
+    }
+    host.machine("status --dir")?.local_status(&args.dir).await
+}
+
 /// Adds to a missing permission the command that needs none.
 fn with_alternative(error: client::Error) -> Error {
     if !refusal::lacks_permission(&error) {
@@ -84,7 +79,7 @@ fn with_alternative(error: client::Error) -> Error {
 }
 
 /// The report of an observation, with the last backup and the copies of each claim if the caller may read those.
-async fn report(client: &Client, seen: &mut Observation, pid: impl Fn(&str) -> Option<i32>) -> Report {
+pub async fn report(client: &Client, seen: &mut Observation, pid: impl Fn(&str) -> Option<i32>) -> Report {
     Box::pin(observe_failovers(client, seen)).await;
     let mut report = Report::new(seen, pid);
     if seen.leader().is_some()
@@ -158,37 +153,17 @@ pub fn hidden_leader(masters: &[View]) -> Option<String> {
 
 /// The error of a command that needs one of the [`hidden_masters`].
 pub fn outside_error(master: &str) -> Error {
-    Error::Machine(format!(
+    Error::Failed(format!(
         "this command needs master {master}, which runs but is not reachable from outside its network: run the command \
          on a master"
     ))
-}
-
-/// Shows the status of a local cluster until a signal comes; elsewhere than on a terminal, only when it changes.
-pub async fn live(dir: &Path) -> Result<(), Error> {
-    let mut signals = base::shutdown::signals()?;
-    let terminal = std::io::stdout().is_terminal();
-    let mut shown = String::new();
-    loop {
-        let text = local(dir).await?.render();
-        if terminal {
-            print!("\x1b[2J\x1b[H{text}\nPress Ctrl-C to exit; the cluster keeps running. `barque down` stops it.\n");
-        } else if text != shown {
-            println!("{text}");
-        }
-        shown = text;
-        tokio::select! {
-            _ = signals.next() => return Ok(()),
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-        }
-    }
 }
 
 /// The floating address of the API with its holder, if the cluster has one.
 pub async fn api_address(client: &Client) -> Result<Option<ApiAddress>, Error> {
     let seen = observation_of(masters(client).await?);
     if seen.answering().next().is_none() {
-        return Err(Error::Machine(format!("no master is reachable ({}): see `barque status`", seen.reasons())));
+        return Err(Error::Failed(format!("no master is reachable ({}): see `barque status`", seen.reasons())));
     }
     Ok(ApiAddress::of(&seen))
 }
@@ -243,32 +218,8 @@ pub async fn diagnose(client: &Client) -> Result<(Report, Vec<health::facts::Mem
     Ok((Report::new(&seen, |_| None), seen.cluster.members))
 }
 
-async fn local(dir: &Path) -> Result<Report, Error> {
-    let layout = Layout::load(dir)?.ok_or_else(|| Error::NoCluster(dir.to_owned()))?;
-    if let Origin::Copied(original) = location::origin(dir, &layout)? {
-        return Err(Error::Copy { dir: dir.to_owned(), original });
-    }
-    let client = administrator(dir, &layout)?;
-    let is_member = |name: &str| !master::was_removed(&layout::process_dir(dir, name));
-    let masters = layout
-        .masters
-        .iter()
-        .filter(|master| is_member(&master.name))
-        .map(|master| Ok((Some(master.name.clone()), Address::new("127.0.0.1", master.api)?)))
-        .collect::<Result<_, Error>>()?;
-    let pid = |name: &str| process::running(dir, name).map(|process| process.pid);
-    let mut seen = observe(survey::named(&client, masters).await?, &[layout::kubeconfig_path(dir)]);
-    let is_simulated = layout.runtime == RuntimeChoice::Sim;
-    seen.local = Some(Local { is_simulated, has_gateway: pid(layout::GATEWAY).is_some() });
-    let mut report = report(&client, &mut seen, pid).await;
-    if report.cluster.is_none() {
-        report.cluster = master::cluster_id(&founder(dir, &layout));
-    }
-    Ok(report)
-}
-
 /// Adds this machine's time and the dates in the kubeconfig to the answers of the masters.
-fn observe(survey: Survey, kubeconfigs: &[PathBuf]) -> Observation {
+pub fn observe(survey: Survey, kubeconfigs: &[PathBuf]) -> Observation {
     let mut seen = Observation::new(survey, base::clock::now());
     if let Ok(file) = Kubeconfig::load_merged(kubeconfigs) {
         if let Some(own) = &file.credential {
@@ -278,24 +229,6 @@ fn observe(survey: Survey, kubeconfigs: &[PathBuf]) -> Observation {
         seen.trusted_authority = file.trust.newest_validity().ok().map(Into::into);
     }
     seen
-}
-
-fn founder(dir: &Path, layout: &Layout) -> PathBuf {
-    let folders = layout.masters.iter().map(|master| layout::process_dir(dir, &master.name));
-    folders.into_iter().find(|folder| folder.join("master.json").exists()).unwrap_or_default()
-}
-
-/// Builds a client from the local cluster's kubeconfig. If its certificate is not valid now, falls back to a credential
-/// issued by the CA in the first master's data directory.
-fn administrator(dir: &Path, layout: &Layout) -> Result<Client, Error> {
-    match kubeconfig::administrator(&[layout::kubeconfig_path(dir)]) {
-        Err(Error::Dates { .. }) => {
-            let (authority, credential) = master::temporary_administrator(&founder(dir, layout))?;
-            let tls = tls::api_client(&authority.serving()?, Some(ReloadableCert::new(credential)?))?;
-            Ok(Client::new(Endpoints::parse(&layout.api_addresses().join(","))?, tls))
-        }
-        outcome => Ok(outcome?.0),
-    }
 }
 
 #[cfg(test)]

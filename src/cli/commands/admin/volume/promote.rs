@@ -33,10 +33,10 @@ pub(super) async fn run(client: &Client, request: &Request<'_>) -> Result<Outcom
     let Request { namespace, claim, .. } = request;
     let volumes = Volumes::fetch(client).await?;
     let Plan { promotion, loss, recovery_advice } = plan(&volumes, request)
-        .map_err(|reason| Error::Machine(format!("cannot promote a copy of claim {namespace}/{claim}: {reason}")))?;
+        .map_err(|reason| Error::Failed(format!("cannot promote a copy of claim {namespace}/{claim}: {reason}")))?;
     if !request.accept_data_loss {
         let message = format!("nothing was changed. {loss}\n{recovery_advice}\nTo do that, add --accept-data-loss");
-        return Err(Error::Machine(message));
+        return Err(Error::Failed(message));
     }
 
     let mut answer = client.json(Call::new(Method::POST, PROMOTE).json(&json!(promotion))).await?;

@@ -48,7 +48,7 @@ enum RecoverError {
 pub(super) async fn run(client: &Client, request: &Request<'_>) -> Result<Outcome, Error> {
     let Request { namespace, claim, node, new_claim } = request;
     let volume = create_claim_and_volume(client, request).await.map_err(|error| {
-        Error::Machine(format!("cannot recover the copy of claim {namespace}/{claim} on {node}: {error}"))
+        Error::Failed(format!("cannot recover the copy of claim {namespace}/{claim} on {node}: {error}"))
     })?;
     let text = format!(
         "Claim {namespace}/{new_claim} has the copy that {node} has kept. Mount it in a pod to read it, or use it in \

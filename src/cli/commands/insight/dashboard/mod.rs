@@ -16,8 +16,7 @@ use tokio::net::TcpListener;
 
 use crate::insight::args::DashboardArgs;
 use crate::{Error, kubeconfig};
-use operations::CommandLine;
-pub use operations::OnMaster;
+pub use operations::CommandLine;
 
 /// Runs a subcommand, or serves until a signal comes.
 pub async fn run(args: DashboardArgs) -> Result<(), Error> {

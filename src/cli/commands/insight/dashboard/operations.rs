@@ -1,16 +1,14 @@
-//! Gives the dashboard's server the code of the commands, and connects that server to a master.
+//! Gives the dashboard's server the code of the commands.
 
 use std::time::Duration;
 
 use access_model::api::{ACCESS, Inventory, OWN_CREDENTIAL, REVOCATIONS, Revoke, Revoked};
-use access_model::dashboard::Visitor;
 use access_model::login::Profile;
 use client::{Call, Client};
 use dashboard::raft::Group;
-use dashboard_server::{Commands, NotRestored, Outcome, Response, Shared};
+use dashboard_server::{Commands, NotRestored, Outcome};
 use explain::undelete::Restoration;
 use futures::future::BoxFuture;
-use hyper::body::Bytes;
 use plan_model::Plan;
 use serde_json::json;
 
@@ -93,21 +91,5 @@ impl Commands for CommandLine {
         let mut document = Document::default();
         entries::add(&mut document, profile, profile.cluster.servers.clone(), json!({"token": token}));
         document.to_yaml()
-    }
-}
-
-/// The dashboard that a master serves at a URL.
-#[derive(Debug)]
-pub struct OnMaster(Shared);
-
-impl Default for OnMaster {
-    fn default() -> Self {
-        Self(Shared::new(&CommandLine))
-    }
-}
-
-impl master::DashboardPages for OnMaster {
-    fn answer(&self, api: Client, visitor: Visitor, request: http::Request<Bytes>) -> BoxFuture<'_, Response> {
-        self.0.answer(api, visitor, request)
     }
 }

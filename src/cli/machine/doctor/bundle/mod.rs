@@ -8,18 +8,18 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use client::{Call, Client};
+use commands::args::Role;
+use commands::version;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use super::args::Role;
 use super::check::Report;
 use super::engine;
 use super::members::Cluster;
 use super::probe::{self, DEADLINE};
 use super::target::Target;
-use crate::machine::program;
-use crate::{Error, version};
+use crate::{Error, program};
 
 /// Largest entry, in bytes; of a larger one the end is kept.
 const ENTRY_MAX: usize = 8 << 20;

@@ -9,7 +9,7 @@ use super::super::probe::DEADLINE;
 use super::rules::Packet;
 use super::warn;
 use crate::Error;
-use crate::machine::program;
+use crate::program;
 
 /// firewalld's pattern for the host's links to Barque's routers.
 const ROUTER_LINKS: &str = "bq+";

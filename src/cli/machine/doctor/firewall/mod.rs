@@ -15,8 +15,8 @@ use super::check::Status::Warning;
 use super::ports;
 use super::probe::DEADLINE;
 use super::target::Target;
-use crate::machine::setup::address;
-use crate::machine::{self, program};
+use crate::setup::address;
+use crate::{program, root};
 use firewalld::Firewalld;
 use rules::{Packet, Table};
 
@@ -45,7 +45,7 @@ impl BaseChain {
 
 /// Runs the checks.
 pub async fn check(target: &Target) -> Vec<Check> {
-    if !machine::is_root() {
+    if !root::is_root() {
         return vec![Check::needs_root("firewall")];
     }
     let needed = needed(target, ports::is_udp_bound(encryption::PORT));

@@ -19,11 +19,11 @@ use serde_json::Value;
 use super::lookup::{CLAIMS, decode, find, find_claim, volume_to_replace};
 use super::plan::Plan;
 use super::source::Source;
-use crate::Error;
 use crate::admin::backup_store::args::{RestoreArgs, Target};
 use crate::admin::backup_store::connection::Connection;
 use crate::admin::backup_store::errors::refused;
 use crate::progress::Progress;
+use crate::{Error, Host};
 
 const STORAGE_CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 
@@ -31,9 +31,9 @@ const STORAGE_CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 ///
 /// A refused restore fails the whole command. The exception is `barque restore node/NAME`, for the claims of a lost
 /// node: those claims are independent, so a refused one is only moved to the plan's failures.
-pub async fn run(connection: &Connection, plan: &mut Plan, args: &RestoreArgs) -> Result<(), Error> {
+pub async fn run(connection: &Connection, host: Host, plan: &mut Plan, args: &RestoreArgs) -> Result<(), Error> {
     // The candidates leave the plan here, and return to it if the master accepts them too.
-    let (mut candidates, mut refusals) = check_each_claim(connection, plan, args).await;
+    let (mut candidates, mut refusals) = check_each_claim(connection, host, plan, args).await;
     let cluster_refusals = check_cluster(connection, &mut candidates, args).await?;
     for (candidate, refusal) in candidates.into_iter().zip(cluster_refusals) {
         match refusal {
@@ -54,6 +54,7 @@ pub async fn run(connection: &Connection, plan: &mut Plan, args: &RestoreArgs) -
 /// Takes the new restores out of the plan. Returns the ones that pass `check_claim`, and why the others are refused.
 async fn check_each_claim(
     connection: &Connection,
+    host: Host,
     plan: &mut Plan,
     args: &RestoreArgs,
 ) -> (Vec<PlannedRestore>, Vec<String>) {
@@ -68,7 +69,7 @@ async fn check_each_claim(
             continue;
         }
         progress.begin(&format!("Checking the backup of {}", request.source));
-        match Box::pin(check_claim(connection, plan, &mut request, args)).await {
+        match Box::pin(check_claim(connection, host, plan, &mut request, args)).await {
             Ok(manifest) => candidates.push(PlannedRestore { request, manifest }),
             Err(error) => {
                 progress.fail();
@@ -83,6 +84,7 @@ async fn check_each_claim(
 /// Checks one claim and its backup, and returns the claim's manifest. It may raise the size in `request`.
 async fn check_claim(
     connection: &Connection,
+    host: Host,
     plan: &mut Plan,
     request: &mut RestoreRequest,
     args: &RestoreArgs,
@@ -97,7 +99,7 @@ async fn check_claim(
         None => create_in_dry_run(connection, plan, &request.target).await?,
     };
 
-    let checked = source.check_directories(connection, args).await?;
+    let checked = source.check_directories(connection, host, args).await?;
     if let Some(damage) = &checked.damage {
         plan.lines.push(format!("Claim {namespace}/{name} will lack {damage}, because {}.", damage.cause));
     }

@@ -36,11 +36,14 @@ use self::undo::UndoCommand;
 use super::args::{RestoreArgs, Target};
 use super::connection::Connection;
 use super::errors::{fail_if_any, refused};
-use crate::Error;
 use crate::insight::undelete::{Restored, Restorer};
+use crate::{Error, Host};
 
-pub async fn run(args: RestoreArgs) -> Result<(), Error> {
+pub async fn run(args: RestoreArgs, host: Host) -> Result<(), Error> {
     check_flags(&args)?;
+    if reads_backups(&args) {
+        host.machine("restore")?;
+    }
     let connection = &Box::pin(other_cluster::connect(&args)).await?;
     let mut plan = match &args.target {
         Target::CronJobs => return cron_jobs::resume(&connection.client, &args).await,
@@ -60,7 +63,7 @@ pub async fn run(args: RestoreArgs) -> Result<(), Error> {
     // This does nothing without `--from`, which restores from the store of another cluster.
     other_cluster::adapt(connection, &mut plan);
 
-    Box::pin(check::run(connection, &mut plan, &args)).await?;
+    Box::pin(check::run(connection, host, &mut plan, &args)).await?;
     // A claim that is in use gets a new volume. Say what becomes of its present one, and how to go back to that.
     plan.lines.extend(replaced_volume::describe(&plan, &args));
     let undo_commands = undo::commands(connection, &plan).await?;
@@ -73,7 +76,7 @@ pub async fn run(args: RestoreArgs) -> Result<(), Error> {
     confirm(&args)?;
 
     // Before the pods of such a claim are stopped, download its backup to verify it.
-    Box::pin(replaced_volume::verify(connection, &plan, &args)).await?;
+    Box::pin(replaced_volume::verify(connection, host, &plan, &args)).await?;
     perform(connection, plan, &undo_commands).await
 }
 
@@ -103,6 +106,16 @@ fn check_flags(args: &RestoreArgs) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Whether the command restores the data of claims. It then reads their backups itself, to check them.
+fn reads_backups(args: &RestoreArgs) -> bool {
+    match args.target {
+        Target::CronJobs => false,
+        Target::Claim(_) => args.volume.is_none() && !args.cancel,
+        Target::Namespace(_) => !args.without_data,
+        Target::Node(_) => true,
+    }
 }
 
 fn print_plan(plan: &Plan, undo_commands: &[UndoCommand]) {

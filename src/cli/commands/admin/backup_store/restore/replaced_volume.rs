@@ -12,10 +12,10 @@ use placement::claims;
 
 use super::plan::Plan;
 use super::source::Source;
-use crate::Error;
 use crate::admin::backup_store::args::RestoreArgs;
 use crate::admin::backup_store::connection::Connection;
 use crate::admin::backup_store::errors::refused;
+use crate::{Error, Host};
 
 // The sentences of the plan that the user is asked to confirm.
 const PODS_ARE_STOPPED: &str = "The claim's pods are stopped, and start again on a new volume.";
@@ -51,7 +51,7 @@ pub fn describe(plan: &Plan, args: &RestoreArgs) -> Vec<String> {
 }
 
 /// Refuses a confirmed plan that would stop pods or delete a volume for a damaged backup.
-pub async fn verify(connection: &Connection, plan: &Plan, args: &RestoreArgs) -> Result<(), Error> {
+pub async fn verify(connection: &Connection, host: Host, plan: &Plan, args: &RestoreArgs) -> Result<(), Error> {
     // Without a terminal nobody was asked, and the loss of data needs consent.
     if plan.deletes_volume() && !args.yes && !std::io::stdin().is_terminal() {
         return Err(refused(
@@ -65,7 +65,7 @@ pub async fn verify(connection: &Connection, plan: &Plan, args: &RestoreArgs) ->
     for request in &plan.restores {
         let source = Source::of(connection, request).await?;
         let verified = source
-            .verify_data(connection, args)
+            .verify_data(connection, host, args)
             .await
             .map_err(|error| refused(format!("{error}. Nothing was changed")))?;
         // Damage gets this far only with `--skip-damaged`, for a plan that deletes the present volume.

@@ -1,12 +1,4 @@
-//! The machine that `init`, `join`, `leave` and `doctor` work on: its standard paths, its services and its programs.
-
-pub(crate) mod doctor;
-pub(crate) mod leave;
-pub(crate) mod member;
-pub(crate) mod setup;
-
-pub mod program;
-pub mod systemd;
+//! Whether the process runs as root, and the lock of the commands that change the machine.
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::OpenOptionsExt;
@@ -14,18 +6,6 @@ use std::path::Path;
 
 use crate::Error;
 
-/// Directory of the configuration files.
-pub const CONFIG_DIR: &str = "/etc/barque";
-/// The configuration file that `barque-master.service` reads.
-pub const MASTER_CONFIG: &str = "/etc/barque/master.yaml";
-/// The configuration file that `barque-node.service` reads.
-pub const NODE_CONFIG: &str = "/etc/barque/node.yaml";
-/// The member's own kubeconfig.
-pub const KUBECONFIG: &str = "/etc/barque/kubeconfig";
-/// Default data directory of a master.
-pub const MASTER_DIR: &str = "/var/lib/barque/master";
-/// Default data directory of a node.
-pub const NODE_DIR: &str = "/var/lib/barque/node";
 /// Locked by commands that change the machine. Not in /run/lock, where any user could create and hold it.
 const LOCK_FILE: &str = "/run/barque-setup.lock";
 
