@@ -1,4 +1,4 @@
-//! The order of the groups of crates in `src/`, and the libraries that only one crate may use.
+//! The order of the groups of crates in `src/`, the crates of the client, and the libraries that only one crate may use.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,23 @@ use crate::{read, root};
 const GROUPS: [&str; 9] = ["base", "model", "transport", "replication", "control", "insight", "worker", "roles", "cli"];
 /// The groups that run only on masters.
 const MASTER_GROUPS: [&str; 3] = ["replication", "control", "insight"];
+/// The groups of which the client may use every crate.
+const CLIENT_GROUPS: [&str; 2] = ["base", "model"];
+/// The other crates that the client may use. They build for Windows and macOS.
+const CLIENT_CRATES: [&str; 12] = [
+    "identity",
+    "egress",
+    "client",
+    "image_archive",
+    "state",
+    "image_state",
+    "explain",
+    "health",
+    "dashboard",
+    "dashboard_server",
+    "plan_model",
+    "commands",
+];
 /// Libraries, and the only crate that may use each.
 const CONFINED: [(&str, &str); 4] =
     [("rustic_core", "repository"), ("openraft", "consensus"), ("rocksdb", "database"), ("bollard", "runtime")];
@@ -48,8 +65,15 @@ fn file_name(path: &Path) -> String {
 
 fn dependencies(dir: &Path) -> Vec<String> {
     let manifest = read(dir.join("Cargo.toml"));
-    let table = manifest.split("[dependencies]\n").nth(1).and_then(|rest| rest.split("\n[").next()).unwrap_or("");
-    table.lines().filter_map(|line| line.split(['=', '.', ' ']).next()).map(str::to_owned).collect()
+    let mut names = Vec::new();
+    for table in manifest.split("\n[") {
+        let Some((header, entries)) = table.split_once("]\n") else { continue };
+        // The second form is that of one platform: `target.'cfg(unix)'.dependencies`.
+        if header == "dependencies" || header.ends_with(".dependencies") {
+            names.extend(entries.lines().filter_map(|line| line.split(['=', '.', ' ']).next()).map(str::to_owned));
+        }
+    }
+    names
 }
 
 /// The crates among these dependencies and theirs that only masters run.
@@ -87,6 +111,32 @@ fn workers_use_no_code_of_masters() {
         let used = master_code(&all, &one.dependencies);
         assert!(used.is_empty(), "{} must not use {used:?}", one.name);
     }
+}
+
+#[test]
+fn client_uses_no_code_of_machines() {
+    let all = crates();
+    let program = all.iter().find(|one| one.name == "client_program").expect("the crate of the client");
+    let mut forbidden = Vec::new();
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![program];
+    while let Some(user) = pending.pop() {
+        for used in all.iter().filter(|other| user.dependencies.contains(&other.name)) {
+            if !CLIENT_GROUPS.contains(&used.group.as_str()) && !CLIENT_CRATES.contains(&used.name.as_str()) {
+                forbidden.push(format!("{} uses {}/{}", user.name, used.group, used.name));
+            } else if reached.insert(used.name.as_str()) {
+                pending.push(used);
+            }
+        }
+    }
+    assert!(reached.contains("commands"), "the client's dependencies were not found: {reached:?}");
+    assert!(
+        forbidden.is_empty(),
+        "{}. The client is built for Windows and macOS, without masters, workers or RocksDB. Move a type or constant that \
+         both sides need to a crate in src/model/, and code that needs a machine's files or processes to \
+         src/cli/machine/. Add a crate to CLIENT_CRATES only if it builds for those systems.",
+        forbidden.join("; ")
+    );
 }
 
 /// Otherwise a change to a controller would rebuild it.
