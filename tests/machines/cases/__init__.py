@@ -21,6 +21,7 @@ GROUPS = [
     # On fresh machines only.
     "upgrade",
     "ports",
+    "firewalld",
     "replacement",
     "engine",
     "images",

@@ -101,3 +101,21 @@ def test_a_bundle_has_logs_and_state_but_no_secrets(lab: Lab) -> None:
     key = machine.out("kubectl config view --raw -o jsonpath='{.users[0].user.client-key-data}'")
     for secret in password, base64.b64encode(password.encode()).decode(), token_secret, key, "PRIVATE KEY":
         assert secret not in content, f"the bundle contains {secret[:30]!r}"
+
+
+def test_remedies_follow_os_release(lab: Lab) -> None:
+    (machine,) = lab.fresh()
+    machine.run("systemctl stop docker.socket docker; rm -f /run/docker.sock /usr/sbin/{dockerd,nft,drbdsetup}")
+    assert "apt install docker.io" in find(machine, "engine")["remedy"]
+
+    machine.run("rm /etc/os-release")
+    machine.write("/etc/os-release", 'ID="rocky"\r\nID_LIKE="rhel centos fedora"\r\nVERSION_ID="9.4"\r\n')
+    machine.write("/usr/bin/docker", '#!/bin/sh\nexec /usr/bin/podman "$@"\n', "755")
+    assert "drbd84-utils from ELRepo" in find(machine, "kernel.drbd")["message"]
+    refusal = machine.run("barque init", check=False).output
+    for words in "podman-docker", "dnf install --allowerasing docker-ce", "dnf install iproute nftables":
+        assert words in refusal, refusal
+    assert "apt " not in refusal, refusal
+
+    machine.run("rm /etc/os-release /usr/lib/os-release")
+    assert "Install iproute2 and nftables" in find(machine, "kernel.network")["remedy"]

@@ -12,6 +12,7 @@ mod firewall;
 mod kernel;
 mod live_restore;
 mod members;
+mod network_manager;
 mod ports;
 mod probe;
 mod selinux;
@@ -84,16 +85,24 @@ pub async fn preflight(plan: &Preflight) -> Report {
 }
 
 async fn check_machine(target: &Target, units: &Units, engine_host: &str) -> Vec<Check> {
-    let network = async { if target.vxlan_port.is_some() { kernel::network().await } else { Vec::new() } };
     let (system, engine, network, ports, disk, firewall) = tokio::join!(
         system::check(target, units),
         Box::pin(check_engine(target, engine_host)),
-        network,
+        Box::pin(check_pod_network(target)),
         ports::check(target, units),
         disk::check(target),
         Box::pin(firewall::check(target)),
     );
     [system, engine, network, ports, disk, firewall].concat()
+}
+
+async fn check_pod_network(target: &Target) -> Vec<Check> {
+    if target.vxlan_port.is_none() {
+        return Vec::new();
+    }
+    let (mut checks, manager) = tokio::join!(kernel::network(), network_manager::check());
+    checks.extend(manager);
+    checks
 }
 
 /// The engine, and what is known best through it.

@@ -73,11 +73,10 @@ impl Firewalld {
                 let mut applicable = zones.iter().filter(|zone| zone.name() == outside || zone.has_sources());
                 applicable.any(|zone| zone.allows(protocol, port))
             }
-            Packet::Pod => {
-                let assigned = zones.iter().find(|zone| zone.has_router_link());
-                let zone = assigned.or_else(|| zones.iter().find(|zone| zone.name() == self.default_zone));
-                zone.is_some_and(Zone::accepts_all)
+            Packet::Pod if zones.iter().any(Zone::has_router_link) => {
+                zones.iter().any(|zone| zone.has_router_link() && zone.accepts_all())
             }
+            Packet::Pod => zones.iter().any(|zone| zone.name() == self.default_zone && zone.accepts_all()),
         }
     }
 }
