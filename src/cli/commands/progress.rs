@@ -1,6 +1,6 @@
 //! Progress of a command: its phases and how long each took, redrawn in place on a terminal, one line each elsewhere.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::time::Instant;
 
 /// Shows the phases of one command on stderr, so that stdout stays for results.
@@ -24,7 +24,7 @@ impl Progress {
     /// Starts the clock.
     pub fn new() -> Self {
         Self {
-            terminal: std::io::stderr().is_terminal(),
+            terminal: base::platform::is_ansi_terminal(&std::io::stderr()),
             is_silent: false,
             began: Instant::now(),
             phase: None,

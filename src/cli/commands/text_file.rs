@@ -1,6 +1,6 @@
 //! Text files as people save them.
 
-/// UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. The text has no byte order mark.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or(0)]));
@@ -14,5 +14,8 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
             format!("line {lines} is not valid UTF-8")
         })?,
     };
-    if text.contains('\0') { Err("it is binary, or UTF-16 without a byte order mark".to_owned()) } else { Ok(text) }
+    if text.contains('\0') {
+        return Err("it is binary, or UTF-16 without a byte order mark".to_owned());
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }

@@ -88,8 +88,7 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(invalid("it exceeds 16 MiB".into()));
     }
-    let text = text_file::decode(&bytes).map_err(invalid)?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    text_file::decode(&bytes).map_err(invalid)
 }
 
 /// Prints `text`, or `answer` if `-o` asks for a machine-readable format.

@@ -16,7 +16,7 @@ pub const BACKUP_EXTENSION: &str = "before-barque";
 /// it changes. The first time, its text is saved as `NAME.before-barque`.
 pub fn edit_own<T>(path: &Path, change: impl FnOnce(&mut Document) -> T) -> Result<T, Error> {
     // A symbolic link is resolved, so that it stays a link. A file that does not exist yet cannot be resolved.
-    let path = &path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(Error::file("read", path))?;
+    let path = &dunce::canonicalize(path).or_else(|_| std::path::absolute(path)).map_err(Error::file("read", path))?;
     let invalid = |reason| Error::Parse { path: path.clone(), reason };
     let bytes = match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),

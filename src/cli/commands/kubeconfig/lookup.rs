@@ -8,19 +8,18 @@
 //! The files that a command loads are called its *places*.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use base::platform::Platform;
 use client::{Client, Kubeconfig, TokenSource};
 use identity::CaBundle;
-use nix::unistd::{AccessFlags, access};
 
-use super::renewal;
+use super::{kubectl_file, renewal};
 use crate::{Error, paths};
 
 /// The kubeconfig that `barque up` writes, below the current directory.
 const LOCAL_CLUSTER_FILE: &str = ".barque/kubeconfig";
-/// kubectl's default kubeconfig, below the home directory.
-const KUBECTL_FILE: &str = ".kube/config";
 
 /// Returns the files to load: that of `--kubeconfig`, else all that `$KUBECONFIG` names, else the first default that exists.
 pub fn places(flag: Option<PathBuf>) -> Vec<PathBuf> {
@@ -61,10 +60,10 @@ fn trusted_cas(path: &Path) -> Option<CaBundle> {
 /// Returns the files to try if none is named, in order.
 fn default_paths() -> Vec<PathBuf> {
     let local_cluster = PathBuf::from(LOCAL_CLUSTER_FILE);
-    let kubectl = std::env::home_dir().map(|home| home.join(KUBECTL_FILE)).unwrap_or_default();
+    let kubectl = kubectl_file().unwrap_or_default();
     let this_machine = PathBuf::from(paths::KUBECONFIG);
-    // Only root can read the machine's file.
-    if access(paths::KUBECONFIG, AccessFlags::R_OK).is_err() {
+    // Only root can read the machine's file. On Windows, any user could create one at that path.
+    if Platform::CURRENT != Platform::Linux || File::open(&this_machine).is_err() {
         vec![local_cluster, kubectl]
     } else if Path::new(paths::MASTER_CONFIG).exists() {
         vec![local_cluster, this_machine, kubectl]
@@ -76,7 +75,7 @@ fn default_paths() -> Vec<PathBuf> {
 
 /// Returns the places to name to a person at a workstation who has no kubeconfig: kubectl's file instead of a local cluster's.
 pub fn places_on_workstation(missing: Vec<PathBuf>) -> Vec<PathBuf> {
-    match std::env::home_dir().map(|home| home.join(KUBECTL_FILE)) {
+    match kubectl_file() {
         Some(kubectl) if missing == [Path::new(LOCAL_CLUSTER_FILE)] && !kubectl.exists() => vec![kubectl],
         _ => missing,
     }

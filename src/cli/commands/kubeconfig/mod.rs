@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `lookup` | finds the kubeconfig for any command, and makes a client of it |
+//! | `directory` | finds `~/.kube` on each operating system |
 //! | `file` | builds, replaces and removes a file that is Barque's alone |
 //! | `merge`, `home` | add entries to a file that has other clusters too, such as `~/.kube/config` |
 //! | `update` | `barque kubeconfig --update` |
@@ -13,6 +14,7 @@
 //! from the crate `machine`.
 
 mod added_fields;
+mod directory;
 mod file;
 pub mod home;
 mod lookup;
@@ -22,5 +24,6 @@ pub mod servers;
 pub(crate) mod update;
 mod yaml;
 
+pub(crate) use self::directory::{kube_directory, kubectl_file};
 pub use self::file::{assemble, remove, replace, short, write_keeping_added_fields};
 pub use self::lookup::{administrator, certain_places, check_dates, places, places_of, places_on_workstation};

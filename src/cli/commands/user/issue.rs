@@ -5,9 +5,7 @@
 //! A `Grant` is a ClusterRole with the namespaces in which it applies. `quorum::guard` runs a request, and gives up
 //! early if the masters have no Raft quorum.
 
-use std::fs::OpenOptions;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -92,6 +90,7 @@ impl Issuer {
             Some(path) => {
                 create_private(path, &yaml)?;
                 eprintln!("Wrote {}.", path.display());
+                crate::files::warn_if_exposed(path);
             }
             None => print!("{yaml}"),
         }
@@ -119,7 +118,7 @@ fn check_can_create(path: &Path) -> Result<(), Error> {
 
 /// Writes a file that only its owner can read. Fails if the file exists.
 fn create_private(path: &Path, text: &str) -> Result<(), Error> {
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let file = base::platform::private_file_options().create_new(true).open(path);
     let mut file = file.map_err(Error::file("create", path))?;
     file.write_all(text.as_bytes()).map_err(Error::file("write", path))
 }

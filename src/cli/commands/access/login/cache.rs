@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
+use crate::{Error, kubeconfig};
 
 /// A session's bearer token, and its expiry.
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -30,8 +30,8 @@ impl Cache {
     /// Selects the files for a cluster and a kubeconfig's session `name`, and creates the directory if necessary. The
     /// file name depends on the hash of the cluster's CA, so that the token is never sent to another cluster.
     pub fn new(ca_hash: &str, name: &str) -> Result<Self, Error> {
-        let home = std::env::home_dir().ok_or_else(|| Error::Access("there is no home directory: set HOME".into()))?;
-        let dir = home.join(".kube/cache/barque");
+        let no_home = || Error::Access("there is no home directory: set HOME".into());
+        let dir = kubeconfig::kube_directory().ok_or_else(no_home)?.join("cache").join("barque");
         base::files::create_private_folder(&dir).map_err(|error| Error::Access(error.to_string()))?;
         let file_name = access_model::digest(&format!("{ca_hash} {name}")) + ".json";
         Ok(Self { path: dir.join(file_name) })
@@ -41,7 +41,9 @@ impl Cache {
     /// it.
     pub fn try_lock(&self) -> Result<Option<File>, Error> {
         let path = self.path.with_extension("lock");
-        let file = File::create(&path).map_err(Error::file("create", &path))?;
+        // The file is not truncated, because a lock on Windows keeps other processes from changing it.
+        let file = File::options().write(true).create(true).truncate(false).open(&path);
+        let file = file.map_err(Error::file("create", &path))?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => Ok(None),
             // Any other error is ignored, because some network file systems have no locks.

@@ -1,12 +1,14 @@
 //! Opens the identity provider's login page in the person's browser, for `barque login`.
 //!
-//! The browser is the command in `$BROWSER`, or else `xdg-open`. No shell is involved, because the URL comes from the
-//! server.
+//! The browser is the command in `$BROWSER`, or else the system's default. No shell is involved, because the URL comes
+//! from the server.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::path::Path;
 use std::process::{Command, Stdio};
+
+use base::platform::Platform;
 
 /// Starts the browser with an HTTPS URL, without waiting for it; other URLs are ignored. A failure only prints a
 /// warning, because the person can still open the URL by hand.
@@ -14,8 +16,9 @@ pub fn open(url: &str) {
     if !url.starts_with("https://") {
         return;
     }
-    let setting = std::env::var_os("BROWSER").filter(|value| !value.is_empty()).unwrap_or_else(|| "xdg-open".into());
-    let words = command_line(&setting, Path::new(&setting).is_file(), url);
+    let chosen = std::env::var_os("BROWSER").filter(|value| !value.is_empty());
+    let setting = chosen.unwrap_or_else(|| default_setting(Platform::CURRENT).into());
+    let words = command_line(Platform::CURRENT, &setting, Path::new(&setting).is_file(), url);
     let Some((program, arguments)) = words.split_first() else {
         warn(&setting, "it is not a valid command line");
         return;
@@ -38,6 +41,16 @@ pub fn open(url: &str) {
     }
 }
 
+/// Returns the command that opens a URL in the user's default browser.
+fn default_setting(platform: Platform) -> &'static str {
+    match platform {
+        Platform::Linux => "xdg-open",
+        Platform::MacOs => "open",
+        // `start` is a command of cmd.exe, which would end the URL at its first `&` and run the rest.
+        Platform::Windows => "rundll32.exe url.dll,FileProtocolHandler",
+    }
+}
+
 fn warn(setting: &OsStr, problem: impl Display) {
     eprintln!(
         "Warning: failed to open the link with `{}`: {problem}. Open it yourself, or set BROWSER.",
@@ -49,11 +62,16 @@ fn warn(setting: &OsStr, problem: impl Display) {
 ///
 /// A setting that is the path of a file (`is_file`) is the program, even if it contains spaces. Any other is split into
 /// words as a shell would split it. The URL replaces `%s`, or else comes last.
-fn command_line(setting: &OsStr, is_file: bool, url: &str) -> Vec<OsString> {
+fn command_line(platform: Platform, setting: &OsStr, is_file: bool, url: &str) -> Vec<OsString> {
     if is_file {
         return vec![setting.to_owned(), url.into()];
     }
-    let mut words = shell_words::split(&setting.to_string_lossy()).unwrap_or_default();
+    let mut line = setting.to_string_lossy().into_owned();
+    if platform == Platform::Windows {
+        // There, a backslash is part of a path and escapes nothing.
+        line = line.replace('\\', r"\\");
+    }
+    let mut words = shell_words::split(&line).unwrap_or_default();
     if !words.is_empty() && !words.iter().any(|word| word.contains("%s")) {
         words.push("%s".to_owned());
     }
@@ -76,7 +94,20 @@ mod tests {
             (" ", false, &[]),
         ];
         for (setting, is_file, expected) in cases {
-            assert_eq!(command_line(OsStr::new(setting), is_file, url), expected, "{setting}");
+            assert_eq!(command_line(Platform::Linux, OsStr::new(setting), is_file, url), expected, "{setting}");
+        }
+    }
+
+    #[test]
+    fn setting_on_windows_keeps_its_backslashes() {
+        let url = "https://a.test/?b=c&d=e";
+        let cases: [(&str, &[&str]); 3] = [
+            (default_setting(Platform::Windows), &["rundll32.exe", "url.dll,FileProtocolHandler", url]),
+            (r"C:\Tools\firefox.exe -P work", &[r"C:\Tools\firefox.exe", "-P", "work", url]),
+            (r#""\\server\My Tools\edge.exe" %s"#, &[r"\\server\My Tools\edge.exe", url]),
+        ];
+        for (setting, expected) in cases {
+            assert_eq!(command_line(Platform::Windows, OsStr::new(setting), false, url), expected, "{setting}");
         }
     }
 }

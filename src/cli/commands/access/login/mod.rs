@@ -162,7 +162,7 @@ pub async fn log_out(args: LogoutArgs) -> Result<(), Error> {
 
 /// Returns the files that kubectl reads: that of `--kubeconfig`, else those of `$KUBECONFIG`, else `~/.kube/config`.
 fn kubeconfig_files(flag: Option<PathBuf>) -> Vec<PathBuf> {
-    let default = || vec![std::env::home_dir().unwrap_or_default().join(".kube/config")];
+    let default = || vec![crate::kubeconfig::kubectl_file().unwrap_or_else(|| ".kube/config".into())];
     crate::kubeconfig::places_of(flag, std::env::var_os("KUBECONFIG").as_deref(), default)
 }
 

@@ -12,7 +12,6 @@ use super::errors::refused;
 use crate::{Error, text_file};
 
 const BYTES_MAX: u64 = 512 << 10;
-const BYTE_ORDER_MARK: char = '\u{feff}';
 
 pub fn read(path: &Path) -> Result<Recovery, Error> {
     read_text_file("recovery file", path, Recovery::parse)
@@ -29,7 +28,7 @@ pub fn read_text_file<T>(what: &str, path: &Path, parse: impl FnOnce(&str) -> Re
         return Err(failed(format!("it is larger than {} KiB", BYTES_MAX / 1024)));
     }
     let text = text_file::decode(&bytes).map_err(failed)?;
-    parse(text.trim_start_matches(BYTE_ORDER_MARK)).map_err(failed)
+    parse(&text).map_err(failed)
 }
 
 /// A path to which a recovery file may be written.
@@ -44,7 +43,7 @@ impl RecoveryFile {
     /// directory.
     pub fn check(given: &Path) -> Result<Self, Error> {
         // A symbolic link is followed, so that its target is replaced and not the link.
-        let path = given.canonicalize().unwrap_or_else(|_| given.to_owned());
+        let path = dunce::canonicalize(given).unwrap_or_else(|_| given.to_owned());
         let existing = match path.metadata() {
             Ok(metadata) if metadata.is_file() && metadata.len() == 0 => None,
             Ok(metadata) if metadata.is_file() => Some(read(given)?),
@@ -62,7 +61,9 @@ impl RecoveryFile {
     /// Writes the file atomically, with mode 0600.
     pub fn write(&self, recovery: &Recovery) -> Result<(), Error> {
         let text = format!("{:#}\n", json!(recovery));
-        Ok(identity::files::write_private(&self.path, text.as_bytes())?)
+        identity::files::write_private(&self.path, text.as_bytes())?;
+        crate::files::warn_if_exposed(&self.path);
+        Ok(())
     }
 }
 

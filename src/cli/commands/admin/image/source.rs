@@ -4,10 +4,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Seek};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::platform::{self, Platform};
 use explain::text::{printable, shortened};
 use image_archive::{ArchivedImage, Compression, read_images};
 use image_model::Reference;
@@ -119,7 +119,7 @@ impl Source {
         };
         progress.begin(&format!("Reading {}", shortened(&shown, SHOWN_CHARS_MAX)));
         let opened = match self {
-            Self::StandardInput => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            Self::StandardInput => platform::stdin_file(),
             Self::File(path) => File::open(path),
             Self::Docker(name) => {
                 let saved = docker::save(name, progress)?;
@@ -132,7 +132,9 @@ impl Source {
             }
         };
         let file = opened.map_err(Error::file("read", Path::new(&label)))?;
-        self.index(make_seekable(file, &label, progress)?)
+        // On Windows, a pipe can pass for a file, and then ignores seeks.
+        let may_seek = *self != Self::StandardInput || Platform::CURRENT != Platform::Windows;
+        self.index(make_seekable(file, may_seek, &label, progress)?)
     }
 
     fn index(&self, file: File) -> Result<Archive, Error> {
@@ -153,9 +155,10 @@ impl Source {
 }
 
 /// Returns `file` itself if it is a plain archive on a disk, and otherwise a spool with its uncompressed content.
-fn make_seekable(mut file: File, label: &str, progress: &mut Progress) -> Result<File, Error> {
+fn make_seekable(mut file: File, may_seek: bool, label: &str, progress: &mut Progress) -> Result<File, Error> {
     let unreadable = || Error::file("read", Path::new(label));
-    let is_whole_file = file.metadata().map_err(unreadable())?.is_file() && file.stream_position().ok() == Some(0);
+    let is_whole_file =
+        may_seek && file.metadata().map_err(unreadable())?.is_file() && file.stream_position().ok() == Some(0);
     let mut start = Vec::new();
     (&file).take(Compression::MAGIC_BYTES as u64).read_to_end(&mut start).map_err(unreadable())?;
     let Some(compression) = Compression::detect(&start) else {

@@ -9,12 +9,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use backup_model::text::size;
+use base::platform::Platform;
 
 use crate::Error;
 use crate::progress::{Progress, bar};
 
-/// Unlike /tmp, this directory is on a disk.
-const DEFAULT_DIRECTORY: &str = "/var/tmp";
 const BUFFER_BYTES: usize = 256 * 1024;
 pub const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -26,17 +25,24 @@ pub fn fill(
     expected_bytes: Option<u64>,
     progress: &mut Progress,
 ) -> Result<io::Result<File>, Error> {
-    let chosen = std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty());
-    let directory = PathBuf::from(chosen.unwrap_or_else(|| DEFAULT_DIRECTORY.into()));
+    let (variable, default) = match Platform::CURRENT {
+        // Unlike /tmp, this directory is on a disk.
+        Platform::Linux | Platform::MacOs => ("TMPDIR", PathBuf::from("/var/tmp")),
+        Platform::Windows => ("TMP", std::env::temp_dir()),
+    };
+    let chosen = std::env::var_os(variable).filter(|directory| !directory.is_empty());
+    let directory = chosen.map_or(default, PathBuf::from);
     let failure = |written: u64, error: io::Error| {
         let directory = directory.display();
         Error::Image(match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => format!(
-                "{directory} is full after {} of the archive: set TMPDIR to a directory with room for the whole \
+                "{directory} is full after {} of the archive: set {variable} to a directory with room for the whole \
                  uncompressed archive, or import a plain tar file, which is read in place",
                 size(written)
             ),
-            _ => format!("failed to write a temporary file in {directory}: {error}; set TMPDIR to another directory"),
+            _ => {
+                format!("failed to write a temporary file in {directory}: {error}; set {variable} to another directory")
+            }
         })
     };
 

@@ -11,7 +11,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use dashboard_server::{Gate, LINK_LIFETIME, Server};
-use nix::sys::signal::{SigSet, Signal};
 use tokio::net::TcpListener;
 
 use crate::insight::args::DashboardArgs;
@@ -41,10 +40,12 @@ pub async fn run(args: DashboardArgs) -> Result<(), Error> {
     print_link();
     // Not on tokio's pool: a read of the terminal would delay the end of the process.
     std::thread::spawn(move || {
-        // In a background job the read then fails, instead of stopping the process.
-        if SigSet::from(Signal::SIGTTIN).thread_block().is_ok() {
-            std::io::stdin().lines().map_while(Result::ok).for_each(|_| print_link());
+        // In a background job the read then fails, instead of stopping the process. Windows has no such jobs.
+        #[cfg(unix)]
+        if nix::sys::signal::SigSet::from(nix::sys::signal::SIGTTIN).thread_block().is_err() {
+            return;
         }
+        std::io::stdin().lines().map_while(Result::ok).for_each(|_| print_link());
     });
     tokio::select! {
         _ = signals.next() => {}

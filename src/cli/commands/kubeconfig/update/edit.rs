@@ -3,7 +3,6 @@
 //! Parsing the file and writing it again would lose its comments and layout. So each edit is a replacement in the text, and
 //! is accepted only if the result parses to what was intended.
 
-use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
 use client::Address;
@@ -11,7 +10,7 @@ use identity::files;
 use serde_json::Value;
 
 use super::plan::Change;
-use crate::Error;
+use crate::{Error, text_file};
 
 /// The arguments of the credential plugin that `barque login` writes into a kubeconfig. It has a list of servers of its own.
 pub struct LoginPlugin<'a> {
@@ -24,8 +23,9 @@ pub struct LoginPlugin<'a> {
 /// Applies all changes to the file, or none.
 pub fn rewrite(path: &Path, changes: &[Change<'_>], login: Option<LoginPlugin<'_>>) -> Result<(), Error> {
     // A symbolic link stays a link.
-    let path = path.canonicalize().map_err(Error::file("find", path))?;
-    let mut text = std::fs::read_to_string(&path).map_err(Error::file("read", &path))?;
+    let path = dunce::canonicalize(path).map_err(Error::file("find", path))?;
+    let bytes = std::fs::read(&path).map_err(Error::file("read", &path))?;
+    let mut text = text_file::decode(&bytes).map_err(|reason| Error::Parse { path: path.clone(), reason })?;
     let unchanged = |reason: &str| Error::Usage(format!("{} is unchanged: {reason}", path.display()));
 
     for Change { entry, to } in changes {
@@ -49,9 +49,7 @@ pub fn rewrite(path: &Path, changes: &[Change<'_>], login: Option<LoginPlugin<'_
 fn write_keeping_owner(path: &Path, text: &str) -> Result<(), Error> {
     let before = std::fs::metadata(path).map_err(Error::file("read", path))?;
     files::write_private(path, text.as_bytes())?;
-    chown(path, Some(before.uid()), Some(before.gid()))
-        .and_then(|()| std::fs::set_permissions(path, before.permissions()))
-        .map_err(Error::file("preserve the owner and mode of", path))
+    base::platform::copy_access(&before, path).map_err(Error::file("preserve the owner and mode of", path))
 }
 
 fn parse(text: &str) -> Option<Value> {
@@ -137,6 +135,15 @@ mod tests {
         let login = LoginPlugin { servers: "https://a:1", ca_hash: "own" };
         let updated = add_login_servers(&yaml("https://a:1"), &login, added.iter());
         assert_eq!(updated, Some(yaml("https://b:1,https://a:1")));
+    }
+
+    #[test]
+    fn kubeconfig_in_utf16_is_rewritten_as_utf8() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let bytes: Vec<u8> = "\u{feff}clusters: []\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&file, bytes).unwrap();
+        rewrite(file.path(), &[], None).unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "clusters: []\r\n");
     }
 
     #[test]
