@@ -156,26 +156,26 @@ class Lab:
         wireguard.connect(*cluster.nodes)
         master, guest = cluster.nodes
         master.run(f"barque init --address {wireguard.address(master)}")
-        _join_guests(cluster, [guest])
+        join_guests(cluster, [guest])
 
     def _form_guests(self, cluster: Cluster) -> None:
         cluster.admin.run("barque init --role master")
         cluster.admin.run("cat >>/etc/barque/master.yaml", stdin=DUAL_STACK.encode())
-        _join_guests(cluster, cluster.nodes)
+        join_guests(cluster, cluster.nodes)
 
     def _form_replicas(self, cluster: Cluster) -> None:
         output = cluster.admin.out("barque init --role master")
         assert 'The storage class "replicated" is' in output, output
         for master in cluster.masters[1:]:
             master.run(f"{join_command(output)} --role master")
-        _join_guests(cluster, cluster.nodes, grace_ms=10_000)
+        join_guests(cluster, cluster.nodes, grace_ms=10_000)
         # A full disk is to reach the replicas, and not to evict their pods.
         settings = "eviction: {hard: {nodefs.available: 0%, imagefs.available: 0%}}"
         script = f"echo '{settings}' >>/etc/barque/node.yaml; systemctl restart barque-node"
         on_each(cluster.nodes, lambda node: node.run(script))
 
 
-def _join_guests(cluster: Cluster, guests: list[Machine], grace_ms: int = 40_000) -> None:
+def join_guests(cluster: Cluster, guests: list[Machine], grace_ms: int = 40_000) -> None:
     # On a loaded host a guest misses heartbeats for seconds.
     for master in cluster.masters:
         master.run(f"echo 'timers: {{nodeGraceMs: {grace_ms}}}' >>/etc/barque/master.yaml")

@@ -6,7 +6,7 @@ import uuid
 from abc import abstractmethod
 from pathlib import Path
 
-from . import images
+from . import images, root
 from .network import Network
 from .process import Failure, Result, host, until
 from .shell import Shell
@@ -48,6 +48,10 @@ class Machine(Shell):
     def _release(self) -> None:
         """Releases what the host still holds for a machine that has stopped."""
 
+    def tree(self) -> Path:
+        """Returns the files that the machine starts with."""
+        return root.debian()
+
     def unit(self, name: str, key: str) -> str:
         """Returns a property of a systemd unit."""
         return self.out(f"systemctl show -P {key} {name}")
@@ -62,7 +66,8 @@ class Machine(Shell):
 
     def load_image(self) -> None:
         """Gives Docker the image `images.SHELL`."""
-        self.run(f"docker import --change 'ENV PATH=/bin' --change 'CMD sh' - {images.SHELL}", stdin=images.shell())
+        archive = images.shell(self.tree())
+        self.run(f"docker import --change 'ENV PATH=/bin' --change 'CMD sh' - {images.SHELL}", stdin=archive)
 
     def is_on(self) -> bool:
         events = self.cgroup / "cgroup.events"

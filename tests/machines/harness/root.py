@@ -10,6 +10,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from .process import unshare_mounts
+
 CHECKOUT = Path(__file__).resolve().parents[3]
 CACHE = Path(os.environ.get("BARQUE_MACHINES", Path.home() / ".cache/barque/machines"))
 SUITE = "trixie"
@@ -29,6 +31,11 @@ DISABLED = (
     "docker-registry.service firewalld.service NetworkManager.service NetworkManager-wait-online.service "
     "nfs-client.target nfs-server.service rpcbind.service rpcbind.socket"
 ).split()
+CHROOT = """tree=$1 cache=$2 cgroup=$3; shift 3
+[ -z "$cgroup" ] || echo $$ >"$cgroup/cgroup.procs"
+mount --bind /dev "$tree/dev"; mount -t proc proc "$tree/proc"; mount --bind "$cache" "$tree/mnt"
+exec chroot "$tree" "$@"
+"""
 
 
 def cached(name: str, inputs: str, build: Callable[[Path], None]) -> Path:
@@ -50,19 +57,33 @@ def debian() -> Path:
     return cached("root", " ".join([SUITE, *sorted(PACKAGES), *DISABLED]), _bootstrap)
 
 
-def _bootstrap(target: Path) -> None:
+def chroot(tree: Path, *command: str, cgroup: Path | str = "") -> list[str | Path]:
+    """Returns the host command that runs a program of a tree, with the cache at /mnt and in a cgroup."""
+    return [*unshare_mounts(), "sh", "-ec", CHROOT, "sh", tree, CACHE, cgroup, *command]
+
+
+def seen_in_chroot(path: Path) -> str:
+    return f"/mnt/{path.relative_to(CACHE)}"
+
+
+def mmdebstrap(target: Path, packages: list[str], *options: str) -> None:
+    """Creates a tree of SUITE with these packages."""
     if not shutil.which("mmdebstrap"):
         raise SystemExit("mmdebstrap is missing: run tests/tools/install.sh test-machines")
     mirror = subprocess.run([CHECKOUT / "tests/tools/debian_mirror.sh"], check=True, stdout=subprocess.PIPE, text=True)
-    log = CACHE / "root.log"
+    log = target.with_suffix(".log")
     print(f"Building Debian {SUITE}; this happens once and takes a few minutes (log: {log})", flush=True)
     # The mount namespace takes mmdebstrap's mounts with it if the build is interrupted. The guest has its own initramfs.
-    command = ["unshare", "--mount", "env", "INITRD=No", "mmdebstrap", "--variant=minbase", "--mode=root"]
-    command += [f"--include={','.join(PACKAGES)}", "--dpkgopt=force-unsafe-io"]
+    command = ["unshare", "--mount", "env", "INITRD=No", "mmdebstrap", "--mode=root", *options]
+    command += [f"--include={package}" for package in packages]
     command += [SUITE, str(target), mirror.stdout.strip()]
     with open(log, "w") as output:
         if subprocess.run(command, stdout=output, stderr=output, check=False).returncode:
             raise SystemExit(f"failed to build Debian {SUITE}: see {log}")
+
+
+def _bootstrap(target: Path) -> None:
+    mmdebstrap(target, PACKAGES, "--variant=minbase", "--dpkgopt=force-unsafe-io")
     for link in list(target.glob("etc/systemd/system/*.wants/*")):
         if link.name in DISABLED:
             link.unlink()

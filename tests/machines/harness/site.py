@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from . import root
-from .guest import BareGuest, Guest
+from .guest import Arm64Guest, BareGuest, Guest
 from .machine import Machine
 from .namespaces import NamespaceMachine
 from .network import Network
@@ -40,7 +40,7 @@ class Site:
         self.has_lean_guests = False
 
     def machine(self, name: str) -> Machine:
-        """Returns `m0`…`m9` (192.168.50.10…19), `guest` (.20), `guest1`, `guest2`, `bare1` or `bare2`, whether it exists or not."""
+        """Returns a machine, whether it exists or not. `m0`…`m9` have 192.168.50.10…19, and guests follow."""
         if re.fullmatch(r"m[0-9]", name):
             return NamespaceMachine(self.network, name, 10 + int(name[1]), self.directory / name)
         if re.fullmatch(r"guest[12]?", name):
@@ -49,7 +49,9 @@ class Site:
             return guest
         if re.fullmatch(r"bare[12]", name):
             return BareGuest(self.network, name, 22 + int(name[4]), self.directory / name)
-        raise Failure(f"invalid machine {name!r}: use m0 to m9, guest, guest1, guest2, bare1 or bare2")
+        if name == "arm64":
+            return Arm64Guest(self.network, name, 25, self.directory / name)
+        raise Failure(f"invalid machine {name!r}: use m0 to m9, guest, guest1, guest2, bare1, bare2 or arm64")
 
     def machines(self) -> list[Machine]:
         return [self.machine(path.name) for path in sorted(self.directory.glob("*")) if path.is_dir()]
