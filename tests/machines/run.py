@@ -31,7 +31,7 @@ def run(cases: list[runner.Case], package: Path, keep: str | None) -> int:
 
 def build_package(program: Path, directory: Path) -> Path:
     """Packages a binary quickly, and without its debug information."""
-    command = [root.CHECKOUT / "config/package/build.sh", "--native", program, directory]
+    command: list[str | Path] = [root.CHECKOUT / "config/package/build.sh", "--native", program, directory]
     subprocess.run(command, check=True, env=os.environ | {"BARQUE_PACKAGE_FAST": "deb"})
     return next(directory.glob("barque_*.deb"))
 

@@ -267,6 +267,11 @@ platform_tools() {
   local package
   for package in wine wine64 gcc-mingw-w64-x86-64-win32 curl; do need_package "$package"; done
   fetch_glewlwyd
+  need_package rpm
+  # conda-forge's sysroots are the glibc of AlmaLinux. The other libraries are those of the same GCC release as RHEL's.
+  conda_environment "$CLIENTS/rhel8" sysroot_linux-64=2.28 libgcc-ng=8.5 libstdcxx-ng=8.5
+  conda_environment "$CLIENTS/rhel9" sysroot_linux-64=2.34 libgcc-ng=11.2 libstdcxx-ng=11.2
+  conda_environment "$CLIENTS/rhel8-arm64" sysroot_linux-aarch64=2.28 libgcc-devel_linux-aarch64=14.3
 }
 
 story_tools() {
