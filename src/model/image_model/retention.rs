@@ -74,7 +74,7 @@ impl Retention {
         self.keep_until(now + UPLOAD_SECONDS);
     }
 
-    /// Records that the cluster was restored or rolled back, or has registered the node anew.
+    /// Records that the cluster was restored or rolled back, or has registered the node again.
     pub fn record_lost_history(&mut self, now: i64) {
         if self.was_import {
             self.keep_until(now + LOST_HISTORY_SECONDS);
