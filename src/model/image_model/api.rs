@@ -190,6 +190,9 @@ pub struct Sources {
     pub unavailable_nodes: Vec<String>,
     /// Whether [`FROM_BACKUP`] has the image.
     pub is_backed_up: bool,
+    /// For a standby copy: the name, with a digest, under which a registry has served the image without a login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_name: Option<Reference>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

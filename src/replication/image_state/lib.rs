@@ -15,8 +15,8 @@ pub use nodes::{NodeFacts, holders, holders_after, holds, node, node_facts, node
 pub use pods::{PodImage, choose, images_of, owner_of, pod_on_node};
 pub use records::{
     assignment, assignments_of_digest, assignments_of_node, failure, failures_of_digest, failures_of_node,
-    holdings_of_digest, holdings_of_node, import, imports, imports_of_digest, is_referenced, record, usage, usages,
-    usages_in_namespace, usages_of_digest, usages_of_owner, usages_of_reference,
+    holdings_of_digest, holdings_of_node, import, imports, imports_of_digest, is_referenced, public_name, record,
+    usage, usages, usages_in_namespace, usages_of_digest, usages_of_owner, usages_of_reference,
 };
 pub use version::{imports_changed_key, version_for};
 pub use workloads::{pods_naming, workload_of, workloads_using};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use image_model::{
-    ASSIGNMENTS, Assignment, DIGEST_LABEL, Digest, FAILURES, Failure, HOLDINGS, Holding, IMPORTS, Import, NODE_LABEL,
-    OWNER_LABEL, Owner, REFERENCE_LABEL, Reference, SCOPE_LABEL, USAGES, Usage,
+    ASSIGNMENTS, Access, Assignment, DIGEST_LABEL, Digest, FAILURES, Failure, HOLDINGS, Holding, IMPORTS, Import,
+    NODE_LABEL, OWNER_LABEL, Origin, Owner, REFERENCE_LABEL, Reference, SCOPE_LABEL, USAGES, Usage,
 };
 use objects::Key;
 use state::{State, Stored, Term};
@@ -70,6 +70,17 @@ pub fn usages_of_owner(state: &State, uid: &str) -> Vec<Arc<Usage>> {
 
 pub fn usages_of_digest(state: &State, digest: &Digest) -> Vec<Arc<Usage>> {
     labeled(state, USAGES, DIGEST_LABEL, digest.hex())
+}
+
+/// The name, with a digest, under which a registry has served an image of `reference` without a login. The search ends with
+/// the first usage of that reference, since all pods of a popular image may have one.
+pub fn public_name(state: &State, digest: &Digest, reference: &Reference) -> Option<Reference> {
+    let found = state.find(&USAGES.into(), "", Term::Label(DIGEST_LABEL, digest.hex()));
+    let usage = found.filter_map(|stored| record::<Usage>(stored)).find(|usage| usage.reference == *reference)?;
+    match &usage.origin {
+        Origin::Registry { manifest: Some(manifest), access: Access::Public } => Some(reference.with_digest(manifest)),
+        Origin::Registry { .. } | Origin::Machine => None,
+    }
 }
 
 /// Whether an import or a usage refers to the image.

@@ -192,8 +192,15 @@ impl<R: Read, W: Write> Read for Tee<'_, R, W> {
     }
 }
 
+/// The digest that the path of a blob states, such as `blobs/sha256/HEX`.
+fn digest_in_path(path: &str) -> Option<Digest> {
+    Digest::from_hex(path.strip_prefix("blobs/sha256/")?)
+}
+
 /// The digest of the configuration of the image in `input`, which is what `docker save` writes for one image. Of an image for
 /// several platforms, it is the one that the engine runs. The layers are read, but not verified.
+///
+/// If Docker's containerd store lacks a layer's blob, it omits the configuration too. The manifest then still names its digest.
 ///
 /// # Errors
 /// If `input` fails, or is not an archive of one image.
@@ -207,7 +214,8 @@ pub fn configuration_digest(input: impl Read) -> Result<Digest, Error> {
         let Some(member) = members::read_header(&mut input)? else {
             let [entry] = entries.as_slice() else { return Err(Error::NotOneImage) };
             let missing = || documents::invalid(DOCKER_MANIFEST, "the configuration that it names is missing");
-            return digests.remove(&key_of(&entry.config)).ok_or_else(missing);
+            let digest = digests.remove(&key_of(&entry.config));
+            return digest.or_else(|| digest_in_path(&entry.config)).ok_or_else(missing);
         };
         if member.kind != Kind::File || member.size > DOCUMENT_BYTES_MAX {
             members::skip(&mut input, member.size + members::padding(member.size))?;

@@ -108,6 +108,48 @@ def test_pulled_images_reach_other_nodes_while_the_registry_is_off(lab: Lab) -> 
     assert containers and not any(container.get("containerID") for container in containers), containers
 
 
+def test_a_pulled_image_that_docker_cannot_save_gets_a_standby_copy_or_a_finding(lab: Lab) -> None:
+    shop = Workshop(lab)
+    cluster = shop.cluster
+    registry = Registry(shop.workstation)
+    _, containerd, _ = cluster.nodes
+    # All images share their first layer, which the node gets uncompressed from the import.
+    shop.build("base:1", "base")
+    shop.import_image("base:1")
+    cluster.apply(deployment("base", "base:1", prefers=containerd.name))
+    assert await_page(cluster, "base", "base") == [containerd]
+    login = f"--docker-server={registry.private} --docker-username={USER} --docker-password={PASSWORD}"
+    cluster.kubectl(f"create secret docker-registry login {login}")
+    images = {"public": f"{registry.open}/public:1", "private": f"{registry.private}/private:1"}
+    for app, image in images.items():
+        shop.build(image, app)
+        registry.push(image)
+        workload = deployment(app, image, prefers=containerd.name)
+        if app == "private":
+            workload["spec"]["template"]["spec"]["imagePullSecrets"] = [{"name": "login"}]
+        cluster.apply(workload)
+        assert await_page(cluster, app, app) == [containerd]
+        saved_bytes = int(containerd.out(f"docker save {image} | wc -c"))
+        assert saved_bytes < 100_000, "this Docker saves the whole image, so the case needs another way to fail"
+    await_holders(cluster, images["public"])
+
+    def finding() -> str:
+        said = cluster.admin.out("barque status -o json")
+        [found] = [it for it in json.loads(said)["workload_findings"] if "needs the registry" in it["message"]]
+        assert "default/private" in found["message"] and "containerd store cannot save" in found["remedy"], found
+        return str(found["remedy"])
+
+    remedy = until("the finding", finding)
+    assert "default/private" in cluster.admin.run(f"barque plan --lose {containerd.name}", check=False).output
+    shop.workstation.run(remedy.split("`")[-2])
+    await_holders(cluster, images["private"])
+
+    shop.workstation.power_cut()
+    containerd.power_cut()
+    for app in images:
+        await_page(cluster, app, app)
+
+
 def image_id(cluster: Cluster, app: str) -> str:
     [pod] = cluster.ready_pods(app, 1)
     return str(pod["status"]["containerStatuses"][0]["imageID"])

@@ -177,7 +177,12 @@ impl<'a> Review<'_, 'a> {
         if !self.is_due(Shortage::OfWorkload(need.name.clone(), workload.clone()), digest.as_ref()) {
             return None;
         }
-        let remedy = if need.is_pulled() || need.source == Source::Import {
+        let failure = digest.as_ref().and_then(|digest| last_failure(view.state, &need.name, digest));
+        let remedy = if need.is_pulled()
+            && let Some(failure) = failure
+        {
+            format!("{failure} Fix that, or run `barque image import {}` on another computer that has it.", need.name)
+        } else if need.is_pulled() || need.source == Source::Import {
             "Check that a second node has room for it: `barque image list` shows the copies.".to_owned()
         } else {
             image_advice::spread(view.state, &need.name, lost, None).remedy
@@ -241,6 +246,14 @@ fn is_being_copied(state: &State, digest: &Digest) -> bool {
         })
 }
 
+/// A sentence that says why a node has last failed to fetch an image.
+fn last_failure(state: &State, name: &Reference, digest: &Digest) -> Option<String> {
+    let failures = image_state::failures_of_digest(state, digest);
+    let failure = failures.iter().max_by_key(|failure| failure.time)?;
+    let reason = sanitize(&failure.reason);
+    Some(format!("Node {} failed to fetch {name}: {}.", failure.node, reason.trim_end_matches('.')))
+}
+
 fn import_shortage(state: &State, name: &Reference, image: &Image, has_other_architectures: bool) -> ImportShortage {
     let mut nodes = Vec::new();
     let mut unavailable_nodes = Vec::new();
@@ -248,11 +261,7 @@ fn import_shortage(state: &State, name: &Reference, image: &Image, has_other_arc
         let list = if holder.is_ready { &mut nodes } else { &mut unavailable_nodes };
         list.push(holder.name.clone());
     }
-    let failures = image_state::failures_of_digest(state, &image.digest);
-    let failure = failures.iter().max_by_key(|failure| failure.time).map(|failure| {
-        let reason = sanitize(&failure.reason);
-        format!("Node {} failed to fetch {name}: {}.", failure.node, reason.trim_end_matches('.'))
-    });
+    let failure = last_failure(state, name, &image.digest);
     let name = if has_other_architectures { format!("{name} for {}", image.architecture) } else { name.to_string() };
     ImportShortage { name, nodes, unavailable_nodes, failure }
 }

@@ -107,6 +107,11 @@ fn failover_that_needs_the_registry_is_only_noted() {
     let without_standby = world.used_by("default", "web-1", "app:1", PUBLIC).held_by("a");
     let facts = without_standby.reviewed_after(30);
     assert_eq!([facts.needs_registry.count, facts.at_risk.count], [1, 0]);
+    let remedy = without_standby.failed_on("b", "no files").reviewed_after(30).needs_registry.named.remove(0).remedy;
+    assert!(
+        remedy.starts_with("Node b failed to fetch app:1: no files. Fix that, or run `barque image import"),
+        "{remedy}"
+    );
     assert!(without_standby.held_by("b").forecast(Absence::Lost).0.notes.is_empty());
 }
 

@@ -1,7 +1,7 @@
 //! A [`World`] with the Deployment `web`, and the records about images.
 
 use image_model::api::CAPABLE_ANNOTATION;
-use image_model::{Assignment, Digest, Holding, Image, Import, Origin, Owner, Purpose, Usage};
+use image_model::{Assignment, Digest, Failure, Holding, Image, Import, Origin, Owner, Purpose, Usage};
 use serde_json::json;
 
 use super::LONG_AGO;
@@ -77,6 +77,12 @@ impl World {
         let name = "app:1".parse().unwrap();
         let assignment = Assignment { node: node.to_owned(), image: image(), name, purpose: Purpose::Import };
         self.with_record(assignment.key(), assignment.object().unwrap())
+    }
+
+    pub fn failed_on(&self, node: &str, reason: &str) -> Self {
+        let time = LONG_AGO.parse().unwrap();
+        let failure = Failure { node: node.to_owned(), digest: image().digest, reason: reason.to_owned(), time };
+        self.with_record(failure.key(), failure.object().unwrap())
     }
 
     /// Records that the pods of a ReplicaSet in `namespace` have run the image.

@@ -178,6 +178,17 @@ fn long_names_and_numbers_of_members_are_limited() {
 }
 
 #[test]
+fn configuration_digest_is_read_from_the_manifest_if_docker_omits_the_blobs() {
+    let digest = digest_of(&TestImage::new("one"));
+    let without_blobs = |path: &str| {
+        let entry = json!({"Config": path, "RepoTags": null, "Layers": []});
+        configuration_digest(&Archive::default().finish_docker(&[entry])[..])
+    };
+    assert_eq!(without_blobs(&format!("blobs/sha256/{}", digest.hex())).unwrap(), digest);
+    assert!(matches!(without_blobs("config.json"), Err(Error::InvalidDocument { .. })));
+}
+
+#[test]
 fn configuration_digest_is_that_of_the_image_in_the_manifest() {
     let image = TestImage::new("one");
     let other = TestImage::for_platform("linux", "s390x", "one");

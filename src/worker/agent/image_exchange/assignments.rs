@@ -9,17 +9,20 @@ use tokio::time::Instant;
 use super::exchange::Exchange;
 use super::limits::SOURCE_CHECK_INTERVAL;
 use super::outcome::FetchError;
+use crate::context::Context;
+use crate::images::pull_copy;
 
 /// After so many attempts at which every source has failed, the masters are told, since another node may reach them.
 const ATTEMPTS_BEFORE_REPORT: u32 = 3;
 
 /// Follows the instructions, and retries failed assignments for as long as they stand.
-pub(super) async fn fulfill(exchange: Arc<Exchange>) {
+pub(super) async fn fulfill(context: Arc<Context>) {
+    let exchange = &context.exchange;
     let mut instructions = exchange.assignments.subscribe();
     loop {
-        let next = next_assignment(&exchange, &instructions.borrow_and_update());
+        let next = next_assignment(exchange, &instructions.borrow_and_update());
         if let Some((assignment, sources)) = next {
-            attempt(&exchange, &assignment, &sources).await;
+            attempt(&context, &assignment, &sources).await;
             continue;
         }
         let retry_at = exchange.state().setbacks.values().map(|setback| setback.retry_at).min();
@@ -54,14 +57,37 @@ fn next_assignment(exchange: &Exchange, assignments: &[(Assignment, Sources)]) -
     assignments.iter().filter(is_due).min_by_key(|(assignment, _)| assignment.purpose != Purpose::Import).cloned()
 }
 
-async fn attempt(exchange: &Arc<Exchange>, assignment: &Assignment, sources: &Sources) {
+/// Why an assignment is not fulfilled.
+struct Unfulfilled {
+    error: FetchError,
+    /// The message of `error`, and that of the registry if it was asked.
+    reason: String,
+}
+
+/// Fetches the image from other nodes. If all of them fail, a public image is pulled from its registry.
+async fn obtain(context: &Context, assignment: &Assignment, sources: &Sources) -> Result<(), Unfulfilled> {
+    let Err(error) = context.exchange.fetch(&assignment.image, sources, None, |_| {}).await else { return Ok(()) };
+    let mut reason = error.to_string();
+    if matches!(error, FetchError::Sources(_))
+        && let Some(name) = &sources.public_name
+    {
+        match Box::pin(pull_copy(context, name, &assignment.image.digest)).await {
+            Ok(()) => return Ok(()),
+            Err(failure) => reason = format!("{reason}; from the registry: {failure}"),
+        }
+    }
+    Err(Unfulfilled { error, reason })
+}
+
+async fn attempt(context: &Context, assignment: &Assignment, sources: &Sources) {
+    let exchange = &context.exchange;
     let digest = &assignment.image.digest;
     let outcome = tokio::select! {
-        outcome = exchange.fetch(&assignment.image, sources, None, |_| {}) => outcome,
+        outcome = obtain(context, assignment, sources) => outcome,
         () = until_withdrawn(exchange, digest) => return,
     };
-    let Err(error) = outcome else { return };
-    tracing::warn!(image = %assignment.name, %digest, %error, "failed to fetch an assigned image, retrying");
+    let Err(Unfulfilled { error, reason }) = outcome else { return };
+    tracing::warn!(image = %assignment.name, %digest, reason, "failed to fetch an assigned image, retrying");
     let mut state = exchange.state();
     let setback = state.record_setback(digest);
     match error {
@@ -71,7 +97,7 @@ async fn attempt(exchange: &Arc<Exchange>, assignment: &Assignment, sources: &So
             setback.retry_at = setback.retry_at.min(Instant::now() + SOURCE_CHECK_INTERVAL);
         }
         FetchError::Sources(_) if setback.backoff.attempts() < ATTEMPTS_BEFORE_REPORT => {}
-        FetchError::Sources(_) | FetchError::Local(_) => setback.reason = Some(error.to_string()),
+        FetchError::Sources(_) | FetchError::Local(_) => setback.reason = Some(reason),
     }
     exchange.reports_wake.notify_one();
 }

@@ -221,6 +221,15 @@ impl Exchange {
         Ok(copy)
     }
 
+    /// Makes the engine's image `id`, whose configuration has this digest, a copy of this node.
+    pub async fn adopt(&self, id: &str, digest: &Digest) -> runtime::Result<()> {
+        let _no_removal = self.removal.read().await;
+        self.runtime.keep_as_copy(id, digest).await?;
+        self.state().record_copy(digest, id, steady_seconds());
+        self.reports_wake.notify_one();
+        Ok(())
+    }
+
     pub(super) fn record_copy(&self, digest: &Digest, image: &Image) {
         self.state().record_copy(digest, &image.id, steady_seconds());
         self.reports_wake.notify_one();

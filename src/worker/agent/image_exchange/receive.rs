@@ -187,6 +187,10 @@ impl Exchange {
             Err(Unverified::Archive(image_archive::Error::TooLarge { .. })) => {
                 Err(ReceiveError::NoRoom(room.exceeded()))
             }
+            Err(Unverified::Archive(image_archive::Error::MissingConfiguration(_))) => {
+                fed?;
+                Err(ReceiveError::Sender(format!("the archive is not image {}: {INCOMPLETE}", digest.short())))
+            }
             Err(Unverified::Archive(error)) => {
                 fed?;
                 Err(ReceiveError::Sender(format!("the archive is not image {}: {error}", digest.short())))
@@ -194,6 +198,10 @@ impl Exchange {
         }
     }
 }
+
+/// The usual reason for an archive without the image's configuration.
+const INCOMPLETE: &str = "its files are missing. Before Docker 29.9, the containerd store cannot save a pulled image that \
+                          shares a layer with a loaded one";
 
 /// What an archive must be.
 struct Check {

@@ -15,7 +15,7 @@ pub(crate) fn spawn_tasks(context: &Arc<Context>, tasks: &TaskGroup) {
     tasks.spawn("image events", follow_engine(Arc::clone(&context.exchange)));
     tasks.spawn("image starts", Box::pin(starts::identify_started_images(Arc::clone(context))));
     tasks.spawn("image reports", Box::pin(reports::send_reports(Arc::clone(&context.exchange))));
-    tasks.spawn("image assignments", Box::pin(assignments::fulfill(Arc::clone(&context.exchange))));
+    tasks.spawn("image assignments", Box::pin(assignments::fulfill(Arc::clone(context))));
 }
 
 async fn follow_engine(exchange: Arc<Exchange>) {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use image_model::api::{self, Report, Resolution, Sources};
-use image_model::{Assignment, Digest, Origin, Purpose};
-use testkit::images::{ARCHITECTURE, TestImage};
+use image_model::{Assignment, Digest, Origin, Purpose, Reference};
+use testkit::images::{ARCHITECTURE, Archive, TestImage};
 
 use super::fake_images::FakeImages;
 use super::fake_peer::{FakePeer, Reply};
@@ -247,6 +247,32 @@ async fn failed_assignment_is_reported_with_its_reason_until_a_retry_succeeds() 
     let report = site.reported("the image", |report| report.held == [digest_of(&image)]).await;
     assert_eq!(report.failed.iter().map(|failed| &failed.digest).collect::<Vec<_>>(), [&huge.digest]);
     assert_eq!(peer.requests(), 4, "an image that cannot fit is not asked for");
+    site.agent.stop().await;
+}
+
+#[tokio::test]
+async fn standby_copy_that_no_peer_can_send_is_pulled_if_the_registry_has_that_image() {
+    let site = Site::start().await;
+    let image = TestImage::new("standby");
+    let without_files = Archive::default().finish_docker(&[]);
+    let peer = FakePeer::start("peer", vec![Reply::Sends(without_files); 100]).await;
+    let assign_as = |published: &TestImage| {
+        let archive = published.archive(&["app:1"]);
+        let name: Reference = "app:1".parse().unwrap();
+        let public_name = Some(name.with_digest(&Digest::of(&archive)));
+        site.sim.publish(archive).unwrap();
+        let assignment = Assignment { node: "n".to_owned(), image: described(&image), name, purpose: Purpose::Standby };
+        let sources = Sources { peers: vec![peer.peer.clone()], public_name, ..Sources::default() };
+        site.images().assign(vec![(assignment, sources)]);
+    };
+
+    assign_as(&TestImage::new("another"));
+    let report = site.reported("the failure", |report| report.failed.len() == 1).await;
+    for words in ["the containerd store cannot save", "from the registry: docker.io/library/app@sha256:"] {
+        assert!(report.failed[0].reason.contains(words) && report.held.is_empty(), "{report:?}");
+    }
+    assign_as(&image);
+    site.holds(&[&image]).await;
     site.agent.stop().await;
 }
 

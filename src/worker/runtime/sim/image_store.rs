@@ -62,7 +62,10 @@ impl Images {
     /// The loaded image with this id or name.
     pub fn find(&self, reference: &str) -> Option<(&String, &LoadedImage)> {
         let name = normalize(reference);
-        self.loaded.iter().find(|(id, image)| *id == reference || image.tags.contains(&name))
+        let has_name = |image: &LoadedImage| {
+            image.tags.contains(&name) || image.digests.iter().any(|pinned| normalize(pinned) == name)
+        };
+        self.loaded.iter().find(|(id, image)| *id == reference || has_name(image))
     }
 
     /// Gives `name` to the image `id`, and takes it from any other.

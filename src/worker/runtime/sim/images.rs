@@ -35,14 +35,18 @@ impl Sim {
         self.shared.load(stream::iter([Ok(Bytes::from(archive))]).boxed()).await
     }
 
-    /// Puts an archive in a simulated registry. Its tags are then absent from the engine until they are pulled.
+    /// Puts an archive in a simulated registry. Its tags are then absent from the engine until they are pulled. The
+    /// registry's digest of the image is that of the archive.
     ///
     /// # Errors
     /// As [`Sim::load_archive`].
     pub fn publish(&self, archive: Vec<u8>) -> Result<()> {
         let archive = Bytes::from(archive);
         for tag in Contents::read(std::io::Cursor::new(&archive))?.tags {
-            self.shared.inner().images.published.insert(normalize(&tag), archive.clone());
+            let pinned = format!("{}@{}", image::split_reference(&tag)?.0, Digest::of(&archive));
+            for name in [tag, pinned] {
+                self.shared.inner().images.published.insert(normalize(&name), archive.clone());
+            }
         }
         Ok(())
     }

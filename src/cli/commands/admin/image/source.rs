@@ -195,8 +195,8 @@ pub fn describe_damage(label: &str, error: &image_archive::Error) -> String {
         InvalidDocument { .. } | MissingConfiguration(_) => "Save the image again",
         // Docker's containerd store saves an image without the layers that it has not downloaded.
         MissingFile(_) | MissingLayer { .. } => {
-            "Docker's containerd store cannot save a pulled image that shares a layer with a loaded one. Pull or \
-             build the image on another computer, and save it again there"
+            "Before Docker 29.9, the containerd store cannot save a pulled image that shares a layer with a loaded \
+             one. Pull or build the image on another computer, and save it again there"
         }
     };
     format!("failed to import {label}: {error}. {remedy}")

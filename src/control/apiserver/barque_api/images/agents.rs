@@ -9,7 +9,7 @@ use bytes::Bytes;
 use image_model::api::{Instructions, Peer, Question, Report, Resolution, Sources, Transfer};
 use image_model::resolve::{Choice, Logins};
 use image_model::starts::LOGINS_MAX;
-use image_model::{Access, Digest, Origin, Usage};
+use image_model::{Access, Digest, Origin, Purpose, Usage};
 use objects::Status;
 use registry::images::LoginKey;
 use serde::de::DeserializeOwned;
@@ -60,7 +60,12 @@ pub async fn report(context: &RequestContext, body: Incoming) -> Result<Response
     let state = context.api.store.shared();
     let mut assignments = Vec::new();
     for assignment in image_state::assignments_of_node(&state, node) {
-        assignments.push((assignment.as_ref().clone(), sources(&state, &assignment.image.digest, node)));
+        let digest = &assignment.image.digest;
+        let mut sources = sources(&state, digest, node);
+        if assignment.purpose == Purpose::Standby {
+            sources.public_name = image_state::public_name(&state, digest, &assignment.name);
+        }
+        assignments.push((assignment.as_ref().clone(), sources));
     }
     let referenced = report.held.into_iter().filter(|digest| image_state::is_referenced(&state, digest)).collect();
     let instructions = Instructions { version: image_state::version_for(&state, node), assignments, referenced };

@@ -59,6 +59,22 @@ async fn reported_image_is_offered_to_the_owners_next_pod_and_a_repeated_report_
 }
 
 #[tokio::test]
+async fn standby_is_told_the_registrys_digest_only_of_a_public_image() {
+    let manifest = Digest::of(b"manifest");
+    let private = Access::Logins(BTreeSet::new());
+    for (access, expected) in [(Access::Public, Some(app().with_digest(&manifest))), (private, None)] {
+        let site = three_nodes().await;
+        let one = image("1");
+        let pod = site.add_pod("d", "web-1", "a", "web");
+        let origin = Origin::Registry { manifest: Some(manifest.clone()), access };
+        site.report("a", &[&one], vec![start(&pod, &one, origin, 1)]).await;
+        assign(&site, "b", &one);
+        let (_, sources) = site.report("b", &[], Vec::new()).await.assignments.remove(0);
+        assert_eq!(sources.public_name, expected);
+    }
+}
+
+#[tokio::test]
 async fn false_claims_and_questions_of_a_node_change_and_reveal_nothing() {
     let site = three_nodes().await;
     let one = image("1");
