@@ -141,9 +141,11 @@ fn status_reports_unsaved_keys_dead_masters_quorum_loss_and_split_restores() {
     // It asks only once, and a busy master can miss that.
     until("the lost quorum in `upgrade check`", || says_so(run(&kubeconfig, "upgrade check")));
 
-    // The backup is restored on every machine, which makes three clusters.
+    // The backup is restored on every machine, which makes three clusters. The first one has the oldest epoch.
     site.masters.clear();
     for place in &site.places {
+        let second = base::clock::now().as_second();
+        until("the next second", || base::clock::now().as_second() > second);
         std::fs::remove_dir_all(&place.dir).unwrap();
         barque(&[
             "master",
