@@ -109,15 +109,15 @@ def test_pulled_images_reach_other_nodes_while_the_registry_is_off(lab: Lab) -> 
 
 
 def test_a_pulled_image_that_docker_cannot_save_gets_a_standby_copy_or_a_finding(lab: Lab) -> None:
-    shop = Workshop(lab)
+    shop = Workshop(lab, ("containerd", "containerd", "containerd"))
     cluster = shop.cluster
     registry = Registry(shop.workstation)
     _, containerd, _ = cluster.nodes
-    # All images share their first layer, which the node gets uncompressed from the import.
+    # All images share their first layer, which the nodes get uncompressed from the import.
     shop.build("base:1", "base")
     shop.import_image("base:1")
-    cluster.apply(deployment("base", "base:1", prefers=containerd.name))
-    assert await_page(cluster, "base", "base") == [containerd]
+    cluster.apply(deployment("base", "base:1", replicas=3))
+    await_page(cluster, "base", "base", replicas=3)
     login = f"--docker-server={registry.private} --docker-username={USER} --docker-password={PASSWORD}"
     cluster.kubectl(f"create secret docker-registry login {login}")
     images = {"public": f"{registry.open}/public:1", "private": f"{registry.private}/private:1"}
@@ -135,11 +135,14 @@ def test_a_pulled_image_that_docker_cannot_save_gets_a_standby_copy_or_a_finding
 
     def finding() -> str:
         said = cluster.admin.out("barque status -o json")
-        [found] = [it for it in json.loads(said)["workload_findings"] if "needs the registry" in it["message"]]
+        findings = [it for it in json.loads(said)["workload_findings"] if "needs the registry" in it["message"]]
+        assert len(findings) == 1, findings
+        [found] = findings
         assert "default/private" in found["message"] and "containerd store cannot save" in found["remedy"], found
         return str(found["remedy"])
 
     remedy = until("the finding", finding)
+    assert len(listed(cluster, images["public"])["nodes"]) == 2
     assert "default/private" in cluster.admin.run(f"barque plan --lose {containerd.name}", check=False).output
     shop.workstation.run(remedy.split("`")[-2])
     await_holders(cluster, images["private"])

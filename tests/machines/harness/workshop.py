@@ -15,6 +15,7 @@ from .site import on_each
 
 # The image's own program, so that a page proves which image runs.
 PROGRAM = f"httpd -h /www; {manifests.IDLE}"
+MIXED_STORES = ("classic", "containerd", "classic")
 
 
 def set_image_store(machine: Machine, store: str) -> None:
@@ -28,7 +29,7 @@ def set_image_store(machine: Machine, store: str) -> None:
     assert ("snapshotter" in machine.out("docker info --format '{{.DriverStatus}}'")) == (store == "containerd")
 
 
-def fresh_nodes(lab: Lab, stores: tuple[str, ...] = ("classic", "containerd", "classic")) -> list[Machine]:
+def fresh_nodes(lab: Lab, stores: tuple[str, ...] = MIXED_STORES) -> list[Machine]:
     machines = lab.fresh(len(stores))
     on_each(machines, lambda machine: set_image_store(machine, stores[machines.index(machine)]))
     return machines
@@ -99,8 +100,8 @@ def await_page(cluster: Cluster, app: str, page: str, replicas: int = 1) -> list
 
 
 class Workshop:
-    def __init__(self, lab: Lab) -> None:
-        nodes = fresh_nodes(lab)
+    def __init__(self, lab: Lab, stores: tuple[str, ...] = MIXED_STORES) -> None:
+        nodes = fresh_nodes(lab, stores)
         [self.workstation] = fresh_nodes(lab, ("classic",))
         join = join_command(nodes[0].out("barque init"))
         for machine in nodes[1:]:

@@ -237,7 +237,7 @@ impl Exchange {
 
     /// The engine's id of an image with this digest. On the containerd store that finds only copies and started images.
     pub(super) async fn find_on_engine(&self, digest: &Digest) -> runtime::Result<Option<String>> {
-        let images = self.runtime.list_images().await?;
+        let images = self.inventory().await?;
         let state = self.state();
         let has_digest = |image: &runtime::ListedImage| {
             image.configuration.as_ref().or_else(|| state.saved.started.get(&image.id)) == Some(digest)

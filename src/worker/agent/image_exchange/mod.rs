@@ -12,6 +12,7 @@ mod assignments;
 pub(crate) mod cleanup;
 mod exchange;
 mod fetch;
+mod inventory;
 mod limits;
 mod outcome;
 mod patience;

@@ -66,7 +66,7 @@ async fn list_if_stale(exchange: &Exchange) -> runtime::Result<()> {
     if std::mem::replace(&mut exchange.state().is_listed, true) {
         return Ok(());
     }
-    let images = exchange.runtime.list_images().await.inspect_err(|_| exchange.state().is_listed = false)?;
+    let images = exchange.inventory().await.inspect_err(|_| exchange.state().is_listed = false)?;
     exchange.state().record_list(&images, steady_seconds());
     Ok(())
 }
