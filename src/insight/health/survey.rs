@@ -60,8 +60,7 @@ pub async fn masters_quickly(client: &Client) -> Result<Vec<View>, client::Error
     if answers(&views).next().is_some() { Ok(by_member(&views)) } else { masters(client).await }
 }
 
-/// As [`masters`], and also looks for other clusters at the kubeconfig's addresses and those of former masters. If one
-/// of those has superseded the client's cluster, the client uses its masters afterwards.
+/// As [`masters`], and also looks for other clusters at the kubeconfig's addresses and those of former masters.
 pub async fn survey(client: &Client) -> Result<Survey, client::Error> {
     survey_within(client, DEADLINE).await
 }
@@ -74,11 +73,7 @@ pub async fn survey_quickly(client: &Client) -> Result<Survey, client::Error> {
 
 async fn survey_within(client: &Client, deadline: Duration) -> Result<Survey, client::Error> {
     let views = discover(client, true, deadline).await?;
-    let masters = by_member(&views);
-    let configured = client.endpoints().addresses();
-    if is_superseded(&views, &configured) && answers(&masters).next().is_some() {
-        client.endpoints().replace(masters.iter().map(route))?;
-    }
+    let (masters, configured) = (by_member(&views), client.endpoints().addresses());
     let others = views
         .into_iter()
         .filter(|(_, address, _)| masters.iter().all(|(_, member, _)| member != address))
@@ -89,12 +84,18 @@ async fn survey_within(client: &Client, deadline: Duration) -> Result<Survey, cl
     Ok(Survey { masters, others })
 }
 
-/// Whether the client's servers belong to an older epoch than the one that the survey has found. The client refuses them from
-/// then on, so its later requests need the masters of the newer one.
-fn is_superseded(views: &[View], configured: &[Address]) -> bool {
-    let mut own = views.iter().filter(|(_, address, _)| configured.contains(address)).map(|(_, _, view)| view);
-    let is_older = |view: &Result<Value, String>| view.as_ref().is_err_and(|reason| reason.contains(OTHER_EPOCH));
-    own.clone().all(Result::is_err) && own.any(is_older)
+impl Survey {
+    /// The masters of a newer epoch than that of the client's servers, if the survey has found one. The client refuses its own
+    /// servers from then on.
+    pub fn successors(&self, client: &Client) -> Vec<Address> {
+        let is_refused = |server: &Address| {
+            self.others.iter().any(|(address, reason)| address == server && reason.contains(OTHER_EPOCH))
+        };
+        if !client.endpoints().addresses().iter().any(is_refused) {
+            return Vec::new();
+        }
+        self.masters.iter().filter(|(_, _, view)| view.is_ok()).map(route).collect()
+    }
 }
 
 /// The views of the masters at known addresses.

@@ -174,15 +174,22 @@ pub async fn group(client: &Client) -> Result<dashboard::raft::Group, client::Er
 }
 
 /// The critical findings and the masters that are down, each with its remedy; nothing if no master answers. Fails as [`masters`].
+///
+/// If a later restore has superseded the client's cluster, the findings say so, and the client then asks the later one.
 pub async fn faults(client: &Client) -> Result<Vec<(String, String)>, client::Error> {
-    let seen = settled_observation(client).await?;
+    let first = survey::survey(client).await?;
+    let successors = first.successors(client);
+    let seen = settled_observation(client, first).await?;
+    if !successors.is_empty() {
+        client.endpoints().replace(successors)?;
+    }
     let faults = group::of(&seen).warnings.into_iter().filter(|one| one.is_fault && seen.answering().next().is_some());
     Ok(faults.map(|one| (one.message, one.remedy)).collect())
 }
 
 /// The names of the masters that are down; `None` if no master answers. Fails as [`masters`].
 pub async fn dead_masters(client: &Client) -> Result<Option<Vec<String>>, client::Error> {
-    let seen = settled_observation(client).await?;
+    let seen = settled_observation(client, survey::survey(client).await?).await?;
     if seen.answering().next().is_none() {
         return Ok(None);
     }
@@ -191,8 +198,8 @@ pub async fn dead_masters(client: &Client) -> Result<Option<Vec<String>>, client
 
 /// An observation in which a master that has just died is already down. If one does not answer, this waits until the others
 /// have either heard from it again or lost contact, which takes at most two seconds.
-async fn settled_observation(client: &Client) -> Result<Observation, client::Error> {
-    let first = Observation::new(survey::survey(client).await?, base::clock::now());
+async fn settled_observation(client: &Client, first: Survey) -> Result<Observation, client::Error> {
+    let first = Observation::new(first, base::clock::now());
     let began = Instant::now();
     let mut is_undecided = group::has_undecided(&first, Duration::ZERO);
     while is_undecided {
