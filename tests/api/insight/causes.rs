@@ -334,7 +334,7 @@ fn containers() -> (Vec<Value>, Vec<Case>) {
     ];
     let cases = vec![
         ("pod/tag", "the registry has no such name or tag"),
-        ("pod/login", "the registry refuses the login"),
+        ("pod/login", "the registry requires a login"),
         ("pod/offline", "the registry is unreachable"),
         ("pod/name", "its name is invalid"),
         ("pod/secret", "Secret default/password does not exist"),
