@@ -138,8 +138,10 @@ fn source_in_pod(state: &State, pod: &Stored, image: &StartedImage) -> Source {
     }
     let architecture = image_state::node(state, node_of(pod)).map(|node| node.architecture.clone()).unwrap_or_default();
     let owner = image_state::owner_of(pod);
-    // Someone has pulled such an image by hand, so its registry has it too.
-    let can_be_pulled = image.id.contains('@') && image.policy != Policy::Never;
+    // Someone has pulled such an image by hand, so its registry has it too, unless it was then tagged with another name.
+    let pulled_as = image.id.parse::<Reference>().ok().filter(|name| name.digest().is_some());
+    let is_in_registry = pulled_as.is_some_and(|name| name.repository() == image.name.repository());
+    let can_be_pulled = is_in_registry && image.policy != Policy::Never;
     match image_state::usage(state, &pod.key.namespace, &owner, &image.name, &architecture) {
         Some(usage) if usage.origin == Origin::Machine && !can_be_pulled => Source::Machine,
         Some(_) => Source::Registry,

@@ -117,9 +117,12 @@ fn failover_that_needs_the_registry_is_only_noted() {
 
 #[test]
 fn image_that_was_pulled_by_hand_is_not_lost_with_its_node() {
-    let world = World::exchanged().running("docker.io/library/app@sha256:1");
-    let findings = world.forecast(Absence::Lost).0.findings;
-    assert!(findings.is_empty(), "{findings:?}");
+    let findings_if_pulled_as = |repository: &str| {
+        let world = World::exchanged().running(&format!("{repository}@{}", image().digest));
+        world.forecast(Absence::Lost).0.findings.len()
+    };
+    assert_eq!(findings_if_pulled_as("docker.io/library/app"), 0);
+    assert_eq!(findings_if_pulled_as("docker.io/library/nginx"), 1, "no registry has the name that it was tagged with");
 }
 
 #[test]
