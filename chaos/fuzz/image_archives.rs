@@ -2,7 +2,7 @@
 
 use std::io::{self, Cursor};
 
-use image_archive::verify::{configuration_digest, relay};
+use image_archive::verify::{identify, relay};
 use image_archive::{Package, read_images};
 use image_model::Digest;
 use tar::{EntryType, Header};
@@ -56,7 +56,7 @@ fn fill(field: &mut [u8], text: &[u8]) {
 
 /// What a receiver passes on is the expected image and nothing else, and an intact image's package is accepted.
 fn check(archive: &[u8]) {
-    let _ = configuration_digest(archive);
+    let _ = identify(archive);
     assert!(relay(archive, io::sink(), &Digest::of(b"no configuration"), "copy:1", BYTES_MAX).is_err());
     for image in read_images(Cursor::new(archive)).unwrap_or_default().iter().take(4) {
         let mut output = Vec::new();

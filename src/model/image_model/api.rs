@@ -207,8 +207,11 @@ pub struct Peer {
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub node_uid: String,
-    /// All images that the node can send. They replace its holdings.
+    /// All images that the node has. They replace its holdings.
     pub held: Vec<Digest>,
+    /// The held images that the node can run, but that its engine cannot save.
+    #[serde(default)]
+    pub unsendable: Vec<Digest>,
     /// The images that its pods have begun to run since the last accepted report.
     pub started: Vec<Started>,
     /// The assignments that the node could not fulfill, so that the controller can choose another node.

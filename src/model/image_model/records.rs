@@ -110,7 +110,7 @@ pub enum Access {
     Logins(BTreeSet<String>),
 }
 
-/// A node has an image, and sends it to other nodes. Masters write it from that node's reports, and the image controller
+/// A node has an image. Masters write it from that node's reports, and the image controller
 /// deletes it with the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -119,6 +119,9 @@ pub struct Holding {
     /// The uid of the Node object. A later node of the same name does not inherit the image.
     pub node_uid: String,
     pub digest: Digest,
+    /// Whether the node can only run the image, because its engine cannot save it.
+    #[serde(default)]
+    pub is_unsendable: bool,
 }
 
 /// A node is to fetch an image and to keep it. Only the image controller writes it.

@@ -11,7 +11,7 @@ mod version;
 mod workloads;
 
 pub use backups::{backup_record, is_backed_up};
-pub use nodes::{NodeFacts, holders, holders_after, holds, node, node_facts, nodes, ready_holders};
+pub use nodes::{NodeFacts, holders, holders_after, holds, is_unsendable, node, node_facts, nodes, ready_holders};
 pub use pods::{PodImage, choose, images_of, owner_of, pod_on_node};
 pub use records::{
     assignment, assignments_of_digest, assignments_of_node, failure, failures_of_digest, failures_of_node,

@@ -127,9 +127,15 @@ pub fn holders_after<'a>(state: &'a State, digest: &'a Digest, node: &'a str) ->
     following.chain(preceding).filter(move |holder| holder.name != node)
 }
 
-/// The [`holders`] that are Ready.
+/// The [`holders`] that are Ready, and can send the image.
 pub fn ready_holders<'a>(state: &'a State, digest: &'a Digest) -> impl Iterator<Item = Arc<NodeFacts>> {
-    holders(state, digest).filter(|holder| holder.is_ready)
+    holders(state, digest).filter(|holder| holder.is_ready && !is_unsendable(state, digest, &holder.name))
+}
+
+/// Whether a holder can only run the image, because its engine cannot save it.
+pub fn is_unsendable(state: &State, digest: &Digest, node: &str) -> bool {
+    let holding = state.get(&Holding::key_of(digest, node)).and_then(|stored| record::<Holding>(stored));
+    holding.is_some_and(|holding| holding.is_unsendable)
 }
 
 /// Whether the present node of this name has the image.

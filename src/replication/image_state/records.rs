@@ -72,15 +72,16 @@ pub fn usages_of_digest(state: &State, digest: &Digest) -> Vec<Arc<Usage>> {
     labeled(state, USAGES, DIGEST_LABEL, digest.hex())
 }
 
-/// The name, with a digest, under which a registry has served an image of `reference` without a login. The search ends with
-/// the first usage of that reference, since all pods of a popular image may have one.
+/// The name, with a digest, under which a registry has served an image of `reference` without a login.
 pub fn public_name(state: &State, digest: &Digest, reference: &Reference) -> Option<Reference> {
-    let found = state.find(&USAGES.into(), "", Term::Label(DIGEST_LABEL, digest.hex()));
-    let usage = found.filter_map(|stored| record::<Usage>(stored)).find(|usage| usage.reference == *reference)?;
-    match &usage.origin {
+    /// Every workload that runs a popular image has a usage.
+    const SEARCHED_MAX: usize = 32;
+    let found = state.find(&USAGES.into(), "", Term::Label(DIGEST_LABEL, digest.hex())).take(SEARCHED_MAX);
+    let usages = found.filter_map(|stored| record::<Usage>(stored));
+    usages.filter(|usage| usage.reference == *reference).find_map(|usage| match &usage.origin {
         Origin::Registry { manifest: Some(manifest), access: Access::Public } => Some(reference.with_digest(manifest)),
         Origin::Registry { .. } | Origin::Machine => None,
-    }
+    })
 }
 
 /// Whether an import or a usage refers to the image.

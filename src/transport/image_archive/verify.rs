@@ -192,19 +192,26 @@ impl<R: Read, W: Write> Read for Tee<'_, R, W> {
     }
 }
 
+/// The identity of an image that an engine has saved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    /// The digest of the image's configuration.
+    pub digest: Digest,
+    /// Whether the archive has the image's files. If Docker's containerd store lacks a layer's blob, it omits them all.
+    pub can_be_saved: bool,
+}
+
 /// The digest that the path of a blob states, such as `blobs/sha256/HEX`.
 fn digest_in_path(path: &str) -> Option<Digest> {
     Digest::from_hex(path.strip_prefix("blobs/sha256/")?)
 }
 
-/// The digest of the configuration of the image in `input`, which is what `docker save` writes for one image. Of an image for
+/// Identifies the image in `input`, which is what `docker save` writes for one image. Of an image for
 /// several platforms, it is the one that the engine runs. The layers are read, but not verified.
-///
-/// If Docker's containerd store lacks a layer's blob, it omits the configuration too. The manifest then still names its digest.
 ///
 /// # Errors
 /// If `input` fails, or is not an archive of one image.
-pub fn configuration_digest(input: impl Read) -> Result<Digest, Error> {
+pub fn identify(input: impl Read) -> Result<Identity, Error> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut entries: Vec<DockerEntry> = Vec::new();
     // The digests of the small files, by the digests of their paths, which have a fixed size.
@@ -214,8 +221,11 @@ pub fn configuration_digest(input: impl Read) -> Result<Digest, Error> {
         let Some(member) = members::read_header(&mut input)? else {
             let [entry] = entries.as_slice() else { return Err(Error::NotOneImage) };
             let missing = || documents::invalid(DOCKER_MANIFEST, "the configuration that it names is missing");
-            let digest = digests.remove(&key_of(&entry.config));
-            return digest.or_else(|| digest_in_path(&entry.config)).ok_or_else(missing);
+            if let Some(digest) = digests.remove(&key_of(&entry.config)) {
+                return Ok(Identity { digest, can_be_saved: true });
+            }
+            let digest = digest_in_path(&entry.config).ok_or_else(missing)?;
+            return Ok(Identity { digest, can_be_saved: false });
         };
         if member.kind != Kind::File || member.size > DOCUMENT_BYTES_MAX {
             members::skip(&mut input, member.size + members::padding(member.size))?;

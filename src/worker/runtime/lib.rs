@@ -29,6 +29,7 @@ mod contract;
 pub use connect::{Backend, Options, Removed, connect, remove_cluster, remove_cluster_copies};
 pub use error::{Error, Result};
 pub use features::{Features, Unenforced};
+pub use image_archive::verify::Identity as ImageIdentity;
 pub use labels::Scope;
 pub use model::{
     Container, ContainerSpec, Credentials, DataDirs, Device, Dns, EnvVar, Exit, Handler, Image, ImageUser, Info,
@@ -173,8 +174,8 @@ pub trait Runtime: Send + Sync + 'static {
     fn list_images(&self) -> Answer<'_, Vec<ListedImage>>;
 
     /// The digest of an image's configuration; `None` for an absent or made-up image. Docker's containerd store may have to
-    /// export the whole image for it.
-    fn configuration_digest<'a>(&'a self, id: &'a str) -> Answer<'a, Option<Digest>>;
+    /// export the whole image for it. A copy is not exported, so it always counts as one that can be saved.
+    fn identify_image<'a>(&'a self, id: &'a str) -> Answer<'a, Option<ImageIdentity>>;
 
     /// An image as a tar archive, which is read only as fast as it is polled. It may hold more platforms than this one.
     ///

@@ -145,12 +145,18 @@ def test_a_pulled_image_that_docker_cannot_save_gets_a_standby_copy_or_a_finding
     assert len(listed(cluster, images["public"])["nodes"]) == 2
     assert "default/private" in cluster.admin.run(f"barque plan --lose {containerd.name}", check=False).output
     shop.workstation.run(remedy.split("`")[-2])
-    await_holders(cluster, images["private"])
+    assert len(listed(cluster, images["private"])["nodes"]) >= 2
 
-    shop.workstation.power_cut()
+    shop.workstation.run("systemctl stop 'registry-*'")
     containerd.power_cut()
     for app in images:
         await_page(cluster, app, app)
+
+    # Two nodes have the public image, but neither could send it to the third.
+    shop.bring_back(containerd)
+    shop.import_image(images["public"])
+    cluster.apply(deployment("everywhere", images["public"], replicas=3))
+    assert len(set(await_page(cluster, "everywhere", "public", replicas=3))) == 3
 
 
 def image_id(cluster: Cluster, app: str) -> str:

@@ -52,7 +52,7 @@ impl World {
 
     fn hold(&self, content: &str, node: &str) {
         let node_uid = image_state::node(&self.store.current(), node).unwrap().uid.clone();
-        let holding = Holding { node: node.into(), node_uid, digest: image(content).digest };
+        let holding = Holding { node: node.into(), node_uid, digest: image(content).digest, is_unsendable: false };
         self.put_record(holding.key(), holding.object().unwrap());
     }
 

@@ -83,8 +83,12 @@ pub async fn commit(
         }
         for (image, holders) in images {
             for node in holders {
-                let holding =
-                    Holding { node: node.name.clone(), node_uid: node.uid.clone(), digest: image.digest.clone() };
+                let holding = Holding {
+                    node: node.name.clone(),
+                    node_uid: node.uid.clone(),
+                    digest: image.digest.clone(),
+                    is_unsendable: false,
+                };
                 edits.put(holding.key(), holding.object())?;
             }
         }

@@ -37,7 +37,6 @@ const REASON_CHARS_MAX: usize = 500;
 /// 409 before the level or if the Node has another uid, and the errors of the store.
 pub async fn report(writer: &dyn Writer, node: &str, report: &Report) -> Result<(), Status> {
     let now = base::clock::now();
-    let held: BTreeSet<&Digest> = report.held.iter().collect();
     let decide = |state: &State, edits: &mut Edits<'_>| {
         let Some(node) = image_state::node(state, node).filter(|facts| facts.uid == report.node_uid) else {
             let message =
@@ -50,7 +49,7 @@ pub async fn report(writer: &dyn Writer, node: &str, report: &Report) -> Result<
         let mut usages = usages_after(state, edits, &node, &report.started, now)?;
         evict_short_lived(state, edits, &mut usages);
         let used = put_usages(state, edits, usages)?;
-        replace_holdings(state, edits, &node, &held, &used)?;
+        replace_holdings(state, edits, &node, report, &used)?;
         update_failures(state, edits, &node, report, now)?;
         Ok(edits.is_full())
     };
@@ -173,24 +172,28 @@ fn take_turn(last_warning: &mut Option<Instant>, now: Instant) -> bool {
     is_due
 }
 
-/// Makes the node's holdings those of the `held` images that the state refers to, or that this transaction has `used`.
+/// Makes the node's holdings those of the reported images that the state refers to, or that this transaction has `used`.
 fn replace_holdings(
     state: &State,
     edits: &mut Edits<'_>,
     node: &NodeFacts,
-    held: &BTreeSet<&Digest>,
+    report: &Report,
     used: &BTreeSet<Digest>,
 ) -> Result<(), Status> {
     let is_referenced = |digest: &&Digest| used.contains(*digest) || image_state::is_referenced(state, digest);
-    let wanted: BTreeSet<&Digest> = held.iter().copied().filter(is_referenced).collect();
+    let wanted: BTreeSet<&Digest> = report.held.iter().filter(is_referenced).collect();
+    let unsendable: BTreeSet<&Digest> = report.unsendable.iter().collect();
     for holding in image_state::holdings_of_node(state, &node.name) {
         if !wanted.contains(&holding.digest) && !edits.is_full() {
             edits.delete(holding.key());
         }
     }
     for digest in wanted {
-        if !image_state::holds(state, digest, &node.name) && !edits.is_full() {
-            let holding = Holding { node: node.name.clone(), node_uid: node.uid.clone(), digest: digest.clone() };
+        let is_unsendable = unsendable.contains(digest);
+        let holding =
+            Holding { node: node.name.clone(), node_uid: node.uid.clone(), digest: digest.clone(), is_unsendable };
+        let recorded = state.get(&holding.key()).and_then(|stored| image_state::record::<Holding>(stored));
+        if recorded.as_deref() != Some(&holding) && !edits.is_full() {
             edits.put(holding.key(), holding.object())?;
         }
     }

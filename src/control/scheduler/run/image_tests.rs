@@ -52,7 +52,8 @@ async fn cluster_with_standby(change_home: fn(&mut Value)) -> Stepper {
     };
     record(&stepper, standby.key(), standby.object().unwrap());
     for node in ["home", "standby"] {
-        let holding = Holding { node: node.into(), node_uid: node.into(), digest: image("amd64").digest };
+        let holding =
+            Holding { node: node.into(), node_uid: node.into(), digest: image("amd64").digest, is_unsendable: false };
         record(&stepper, holding.key(), holding.object().unwrap());
     }
     stepper

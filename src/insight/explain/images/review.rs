@@ -178,7 +178,14 @@ impl<'a> Review<'_, 'a> {
             return None;
         }
         let failure = digest.as_ref().and_then(|digest| last_failure(view.state, &need.name, digest));
-        let remedy = if need.is_pulled()
+        let is_unsendable = digest.as_ref().is_some_and(|digest| image_state::is_unsendable(view.state, digest, &node));
+        let remedy = if is_unsendable {
+            format!(
+                "Before Docker 29.9, the containerd store cannot save a pulled image that shares a layer with a loaded one, \
+                 so {node} cannot send it. Run `barque image import {}` on another computer that has it.",
+                need.name
+            )
+        } else if need.is_pulled()
             && let Some(failure) = failure
         {
             format!("{failure} Fix that, or run `barque image import {}` on another computer that has it.", need.name)

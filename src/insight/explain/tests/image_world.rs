@@ -69,7 +69,12 @@ impl World {
     }
 
     pub fn held_by(&self, node: &str) -> Self {
-        let holding = Holding { node: node.to_owned(), node_uid: format!("Node {node}"), digest: image().digest };
+        let holding = Holding {
+            node: node.to_owned(),
+            node_uid: format!("Node {node}"),
+            digest: image().digest,
+            is_unsendable: false,
+        };
         self.with_record(holding.key(), holding.object().unwrap())
     }
 

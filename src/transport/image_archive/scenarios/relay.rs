@@ -9,7 +9,7 @@ use testkit::images::{ARCHITECTURE, Archive, TestImage, layer};
 
 use super::{compressed, digest_of, gzip};
 use crate::Error;
-use crate::verify::{Verified, configuration_digest, relay};
+use crate::verify::{Identity, Verified, identify, relay};
 
 const TAG: &str = "copies.test/node:1";
 
@@ -182,9 +182,12 @@ fn configuration_digest_is_read_from_the_manifest_if_docker_omits_the_blobs() {
     let digest = digest_of(&TestImage::new("one"));
     let without_blobs = |path: &str| {
         let entry = json!({"Config": path, "RepoTags": null, "Layers": []});
-        configuration_digest(&Archive::default().finish_docker(&[entry])[..])
+        identify(&Archive::default().finish_docker(&[entry])[..])
     };
-    assert_eq!(without_blobs(&format!("blobs/sha256/{}", digest.hex())).unwrap(), digest);
+    assert_eq!(
+        without_blobs(&format!("blobs/sha256/{}", digest.hex())).unwrap(),
+        Identity { digest, can_be_saved: false }
+    );
     assert!(matches!(without_blobs("config.json"), Err(Error::InvalidDocument { .. })));
 }
 
@@ -195,9 +198,12 @@ fn configuration_digest_is_that_of_the_image_in_the_manifest() {
     let mut archive = Archive::default();
     archive.oci_image(&other);
     let entry = archive.docker_image(&image, &[]);
-    assert_eq!(configuration_digest(&archive.finish_docker(&[entry])[..]).unwrap(), digest_of(&image));
+    assert_eq!(
+        identify(&archive.finish_docker(&[entry])[..]).unwrap(),
+        Identity { digest: digest_of(&image), can_be_saved: true }
+    );
 
     let mut archive = Archive::default();
     let entries = [archive.docker_image(&image, &[]), archive.docker_image(&other, &[])];
-    assert!(matches!(configuration_digest(&archive.finish_docker(&entries)[..]), Err(Error::NotOneImage)));
+    assert!(matches!(identify(&archive.finish_docker(&entries)[..]), Err(Error::NotOneImage)));
 }

@@ -1,6 +1,6 @@
 //! What an agent remembers of the exchange of images over a restart. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use image_model::api::{Resolution, Sources};
 use image_model::retention::Retention;
@@ -20,6 +20,8 @@ pub(crate) struct ExchangedImages {
     pub copies: BTreeMap<Digest, Retention>,
     /// The configuration digests of the images that pods have started, by the engine's id.
     pub started: BTreeMap<String, Digest>,
+    /// The engine's ids of the images that it cannot save.
+    pub unsavable: BTreeSet<String>,
     /// The masters' last answers for imported names, the oldest first.
     imports: Vec<(Reference, Resolution)>,
 }

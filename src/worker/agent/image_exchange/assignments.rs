@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use image_model::api::Sources;
-use image_model::{Assignment, Digest, Purpose};
+use image_model::{Assignment, Digest, Purpose, Reference};
 use tokio::time::Instant;
 
 use super::exchange::Exchange;
-use super::limits::SOURCE_CHECK_INTERVAL;
+use super::limits::{FETCH_QUEUE_WAIT, SOURCE_CHECK_INTERVAL};
 use super::outcome::FetchError;
 use crate::context::Context;
 use crate::images::pull_copy;
@@ -52,54 +52,70 @@ fn next_assignment(exchange: &Exchange, assignments: &[(Assignment, Sources)]) -
             Some(setback) => setback.retry_at <= Instant::now() || (setback.lacked_source && has_source),
             None => true,
         };
-        may_try && !state.copy_ids.contains_key(digest)
+        may_try && !state.has_copy_for(digest, assignment.purpose)
     };
     assignments.iter().filter(is_due).min_by_key(|(assignment, _)| assignment.purpose != Purpose::Import).cloned()
-}
-
-/// Why an assignment is not fulfilled.
-struct Unfulfilled {
-    error: FetchError,
-    /// The message of `error`, and that of the registry if it was asked.
-    reason: String,
-}
-
-/// Fetches the image from other nodes. If all of them fail, a public image is pulled from its registry.
-async fn obtain(context: &Context, assignment: &Assignment, sources: &Sources) -> Result<(), Unfulfilled> {
-    let Err(error) = context.exchange.fetch(&assignment.image, sources, None, |_| {}).await else { return Ok(()) };
-    let mut reason = error.to_string();
-    if matches!(error, FetchError::Sources(_))
-        && let Some(name) = &sources.public_name
-    {
-        match Box::pin(pull_copy(context, name, &assignment.image.digest)).await {
-            Ok(()) => return Ok(()),
-            Err(failure) => reason = format!("{reason}; from the registry: {failure}"),
-        }
-    }
-    Err(Unfulfilled { error, reason })
 }
 
 async fn attempt(context: &Context, assignment: &Assignment, sources: &Sources) {
     let exchange = &context.exchange;
     let digest = &assignment.image.digest;
     let outcome = tokio::select! {
-        outcome = obtain(context, assignment, sources) => outcome,
+        outcome = exchange.fetch(&assignment.image, sources, None, |_| {}) => outcome,
         () = until_withdrawn(exchange, digest) => return,
     };
-    let Err(Unfulfilled { error, reason }) = outcome else { return };
+    let Err(error) = outcome else {
+        exchange.state().setbacks.remove(digest);
+        return;
+    };
+
+    let mut reason = error.to_string();
+    let public_name = if matches!(error, FetchError::Local(_)) { None } else { sources.public_name.as_ref() };
+    if let Some(name) = public_name {
+        let pulled = tokio::select! {
+            pulled = Box::pin(pull(context, name, assignment)) => pulled,
+            () = until_withdrawn(exchange, digest) => return,
+            () = until_import_is_due(exchange) => return,
+        };
+        let Err(failure) = pulled else { return };
+        reason = format!("{reason}; from the registry: {failure}");
+    }
+
     tracing::warn!(image = %assignment.name, %digest, reason, "failed to fetch an assigned image, retrying");
     let mut state = exchange.state();
     let setback = state.record_setback(digest);
+    setback.lacked_source = error == FetchError::NoSource;
     match error {
         // No other node would do better.
-        FetchError::NoSource => {
-            setback.lacked_source = true;
+        FetchError::NoSource if public_name.is_none() => {
             setback.retry_at = setback.retry_at.min(Instant::now() + SOURCE_CHECK_INTERVAL);
         }
+        FetchError::NoSource => {}
         FetchError::Sources(_) if setback.backoff.attempts() < ATTEMPTS_BEFORE_REPORT => {}
         FetchError::Sources(_) | FetchError::Local(_) => setback.reason = Some(reason),
     }
     exchange.reports_wake.notify_one();
+}
+
+/// Pulls a public image that no other node can send, if the disk has room for it.
+async fn pull(context: &Context, name: &Reference, assignment: &Assignment) -> Result<(), String> {
+    let image = &assignment.image;
+    let admitted = context.exchange.admit(image.size_bytes, FETCH_QUEUE_WAIT).await;
+    let _admission = admitted.map_err(|error| error.to_string())?;
+    pull_copy(context, name, &image.digest).await
+}
+
+/// Waits until an imported image is to be fetched, which must not wait for a slow registry.
+async fn until_import_is_due(exchange: &Exchange) {
+    let mut instructions = exchange.assignments.subscribe();
+    loop {
+        let next = next_assignment(exchange, &instructions.borrow_and_update());
+        if next.is_some_and(|(assignment, _)| assignment.purpose == Purpose::Import) {
+            return;
+        }
+        // A failed import becomes due again without new instructions.
+        drop(tokio::time::timeout(SOURCE_CHECK_INTERVAL, instructions.changed()).await);
+    }
 }
 
 async fn until_withdrawn(exchange: &Exchange, digest: &Digest) {

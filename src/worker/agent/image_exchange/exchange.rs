@@ -11,7 +11,7 @@ use http::Method;
 use image_model::api::{self, PodId, Question, Resolution, Sources};
 use image_model::{Assignment, Digest, Origin, Reference};
 use jiff::Timestamp;
-use runtime::{Image, Runtime};
+use runtime::{Image, ImageIdentity, Runtime};
 use serde::Serialize;
 use tokio::sync::{Notify, OnceCell, RwLock, Semaphore, watch};
 use tokio::time::Instant;
@@ -221,11 +221,21 @@ impl Exchange {
         Ok(copy)
     }
 
-    /// Makes the engine's image `id`, whose configuration has this digest, a copy of this node.
-    pub async fn adopt(&self, id: &str, digest: &Digest) -> runtime::Result<()> {
+    /// As [`Self::keep`], but `None` also if the engine cannot save the image.
+    pub(super) async fn keep_sendable(&self, digest: &Digest) -> runtime::Result<Option<Image>> {
+        let copy = self.keep(digest).await?;
+        Ok(if self.state().is_unsendable(digest) { None } else { copy })
+    }
+
+    /// Makes the engine's image `id`, which was pulled for an assignment, a copy of this node.
+    pub async fn adopt(&self, id: &str, identity: &ImageIdentity) -> runtime::Result<()> {
+        let digest = &identity.digest;
         let _no_removal = self.removal.read().await;
         self.runtime.keep_as_copy(id, digest).await?;
-        self.state().record_copy(digest, id, steady_seconds());
+        let mut state = self.state();
+        state.record_identity(id, identity);
+        state.record_copy(digest, id, steady_seconds());
+        state.setbacks.remove(digest);
         self.reports_wake.notify_one();
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 use futures::FutureExt;
 use futures::future::Shared;
 use image_model::api::{Peer, Question, Sources, Transfer};
+use image_model::{Assignment, Purpose};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -98,7 +99,12 @@ impl Fetch {
     async fn run(self, sources: Sources) -> Result<runtime::Image, FetchError> {
         let exchange = &*self.exchange;
         let digest = &self.image.digest;
-        if let Some(image) = exchange.keep(digest).await.map_err(local)? {
+        let is_import = |(assignment, _): &(Assignment, Sources)| {
+            assignment.image.digest == *digest && assignment.purpose == Purpose::Import
+        };
+        let must_send = self.transfer.question.is_none() && exchange.assignments.borrow().iter().any(is_import);
+        let present = if must_send { exchange.keep_sendable(digest).await } else { exchange.keep(digest).await };
+        if let Some(image) = present.map_err(local)? {
             return Ok(image);
         }
         let architecture = exchange.engine_architecture().await.map_err(local)?;

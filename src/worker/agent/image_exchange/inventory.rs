@@ -11,7 +11,7 @@ use runtime::{Image, ListedImage};
 use super::exchange::Exchange;
 
 impl Exchange {
-    pub(super) async fn inventory(&self) -> runtime::Result<Vec<ListedImage>> {
+    pub async fn inventory(&self) -> runtime::Result<Vec<ListedImage>> {
         let mut images = self.runtime.list_images().await?;
 
         let copies: Vec<Digest> = self.state().saved.copies.keys().cloned().collect();

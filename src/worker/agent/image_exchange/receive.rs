@@ -62,7 +62,7 @@ impl Exchange {
         archive: &mut Incoming,
     ) -> Result<(), ReceiveError> {
         let patience = Patience::without_alternative(size_bytes);
-        if self.keep(digest).await?.is_some() {
+        if self.keep_sendable(digest).await?.is_some() {
             // The master sends the same bytes to another node, and expects both to read them.
             discard(archive, patience).await?;
         } else {
@@ -75,9 +75,9 @@ impl Exchange {
         }
     }
 
-    /// Whether the engine has this image. If so, it is kept for the commit of an import.
+    /// Whether the node can send this image. If so, it is kept for the commit of an import.
     pub async fn promise(&self, digest: &Digest) -> runtime::Result<bool> {
-        if self.keep(digest).await?.is_none() {
+        if self.keep_sendable(digest).await?.is_none() {
             return Ok(false);
         }
         self.state().retention(digest).record_upload(steady_seconds());
@@ -150,6 +150,7 @@ impl Exchange {
         let outcome = Box::pin(self.verify_and_load(digest, archive, &admission.room, patience, on_progress)).await;
         IMAGE_TRANSFERS.add((RECEIVED, outcome.is_ok()), 1);
         let image = outcome?;
+        self.state().saved.unsavable.remove(&image.id);
         self.record_copy(digest, &image);
         Ok(image)
     }
@@ -181,15 +182,11 @@ impl Exchange {
             Ok(()) | Err(Unverified::Archive(image_archive::Error::Write(_))) => match loaded {
                 Ok(image) => Ok(image),
                 // The containerd store fails a load while another node on this engine loads the same image.
-                Err(error) => self.local(digest).await.ok_or_else(|| error.into()),
+                Err(error) => self.keep_sendable(digest).await.ok().flatten().ok_or_else(|| error.into()),
             },
             Err(Unverified::Platform(platform)) => Err(self.wrong_platform(&platform, architecture)),
             Err(Unverified::Archive(image_archive::Error::TooLarge { .. })) => {
                 Err(ReceiveError::NoRoom(room.exceeded()))
-            }
-            Err(Unverified::Archive(image_archive::Error::MissingConfiguration(_))) => {
-                fed?;
-                Err(ReceiveError::Sender(format!("the archive is not image {}: {INCOMPLETE}", digest.short())))
             }
             Err(Unverified::Archive(error)) => {
                 fed?;
@@ -198,10 +195,6 @@ impl Exchange {
         }
     }
 }
-
-/// The usual reason for an archive without the image's configuration.
-const INCOMPLETE: &str = "its files are missing. Before Docker 29.9, the containerd store cannot save a pulled image that \
-                          shares a layer with a loaded one";
 
 /// What an archive must be.
 struct Check {

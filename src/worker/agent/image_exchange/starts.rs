@@ -92,9 +92,11 @@ async fn identify(context: &Context) -> runtime::Result<()> {
     exchange.reports_wake.notify_one();
     let mut outcome = Ok(());
     for id in unknown {
-        match context.runtime.configuration_digest(&id).await {
-            Ok(Some(digest)) => {
-                exchange.state().saved.started.insert(id, digest);
+        match context.runtime.identify_image(&id).await {
+            Ok(Some(identity)) => {
+                let mut state = exchange.state();
+                state.record_identity(&id, &identity);
+                state.saved.started.insert(id, identity.digest);
                 exchange.reports_wake.notify_one();
             }
             // The image is gone, or is a made-up one of a simulated engine.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use base::Backoff;
 use image_model::api::{FailedAssignment, Instructions, PodId, Report, Started};
 use image_model::retention::Retention;
-use image_model::{Digest, Image, Origin, Reference};
+use image_model::{Digest, Image, Origin, Purpose, Reference};
 use jiff::Timestamp;
-use runtime::ListedImage;
+use runtime::{ImageIdentity, ListedImage};
 use tokio::time::Instant;
 
 use super::limits::ASSIGNMENT_RETRY;
@@ -91,13 +91,41 @@ impl State {
             self.retention(digest).record_arrival(now);
         }
         self.retention(digest).record_use(now);
-        self.setbacks.remove(digest);
+        if !self.is_unsendable(digest) {
+            self.setbacks.remove(digest);
+        }
+    }
+
+    /// Records what the engine has said about its image `id`.
+    pub fn record_identity(&mut self, id: &str, identity: &ImageIdentity) {
+        if !identity.can_be_saved {
+            self.saved.unsavable.insert(id.to_owned());
+        }
+    }
+
+    /// Whether the node has the image only in a form that its engine cannot save. An export prefers the copy.
+    pub fn is_unsendable(&self, digest: &Digest) -> bool {
+        match self.copy_ids.get(digest) {
+            Some(id) => self.saved.unsavable.contains(id),
+            None => self.saved.unsavable.iter().any(|id| self.saved.started.get(id) == Some(digest)),
+        }
+    }
+
+    /// Whether the node has a copy that serves this purpose. The holder of an import must be able to send it.
+    pub fn has_copy_for(&self, digest: &Digest, purpose: Purpose) -> bool {
+        self.copy_ids.contains_key(digest) && (purpose == Purpose::Standby || !self.is_unsendable(digest))
     }
 
     /// Takes the engine's list of images.
     pub fn record_list(&mut self, images: &[ListedImage], now: i64) {
-        let copies = images.iter().filter(|image| image.is_own_copy);
-        self.copy_ids = copies.filter_map(|image| Some((image.configuration.clone()?, image.id.clone()))).collect();
+        self.copy_ids.clear();
+        for image in images.iter().filter(|image| image.is_own_copy) {
+            let Some(digest) = &image.configuration else { continue };
+            // A copy that was loaded in place of an unsavable one wins.
+            if !self.copy_ids.contains_key(digest) || !self.saved.unsavable.contains(&image.id) {
+                self.copy_ids.insert(digest.clone(), image.id.clone());
+            }
+        }
         for digest in self.copy_ids.keys() {
             self.saved.copies.entry(digest.clone()).or_insert_with(|| {
                 let mut copy = Retention::default();
@@ -107,9 +135,12 @@ impl State {
         }
         // A list that was taken just before a load must not end the promise that followed that load.
         self.saved.copies.retain(|digest, copy| self.copy_ids.contains_key(digest) || copy.is_promised(now));
-        self.setbacks.retain(|digest, _| !self.copy_ids.contains_key(digest));
+        let is_settled =
+            |digest: &Digest| self.copy_ids.get(digest).is_some_and(|id| !self.saved.unsavable.contains(id));
+        self.setbacks.retain(|digest, _| !is_settled(digest));
         let ids: BTreeSet<&str> = images.iter().map(|image| image.id.as_str()).collect();
         self.saved.started.retain(|id, _| ids.contains(id.as_str()));
+        self.saved.unsavable.retain(|id| ids.contains(id.as_str()));
     }
 
     /// Records a start, unless it is the same as the pod's last one.
@@ -154,12 +185,14 @@ impl State {
         let unreported = self.starts.values().filter(|start| !start.is_reported);
         let report = Report {
             node_uid: heartbeat.node_uid,
+            unsendable: held.iter().copied().filter(|digest| self.is_unsendable(digest)).cloned().collect(),
             held: held.into_iter().cloned().collect(),
             started: unreported.filter_map(|start| self.describe(start)).collect(),
             failed: failed.collect(),
         };
-        let is_known =
-            self.accepted.as_ref().is_some_and(|(last, _)| last.held == report.held && last.failed == report.failed);
+        let is_known = self.accepted.as_ref().is_some_and(|(last, _)| {
+            last.held == report.held && last.unsendable == report.unsendable && last.failed == report.failed
+        });
         let is_instructed = |digest: &Digest| self.saved.copies.get(digest).is_some_and(Retention::is_instructed);
         let is_settled = is_known && report.started.is_empty() && self.copy_ids.keys().all(is_instructed);
         (!is_settled || self.wants_instructions || self.is_outdated()).then_some(report)

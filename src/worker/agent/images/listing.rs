@@ -22,7 +22,7 @@ pub(crate) async fn publish_list(context: Arc<Context>) {
     let pause = IMAGE_LIST_PAUSE.0.saturating_mul(context.options.share).min(IMAGE_LIST_PAUSE.1);
     loop {
         changes.mark_unchanged();
-        match context.runtime.list_images().await {
+        match context.exchange.inventory().await {
             Ok(images) => {
                 let list = status_images(images, &context.exchange.copy_names());
                 if **context.images.listed.borrow() != list {

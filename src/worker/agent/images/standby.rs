@@ -27,11 +27,11 @@ pub(crate) async fn pull_copy(context: &Context, name: &Reference, digest: &Dige
     record_pull(context, reference, &image.id, before.as_deref()).await;
 
     // The name is another node's claim, so it may mean another image.
-    let pulled = context.runtime.configuration_digest(&image.id).await.map_err(|error| error.to_string())?;
-    if pulled.as_ref() != Some(digest) {
+    let identity = context.runtime.identify_image(&image.id).await.map_err(|error| error.to_string())?;
+    let Some(identity) = identity.filter(|identity| identity.digest == *digest) else {
         return Err(format!("{reference} is not image {}", digest.short()));
-    }
-    context.exchange.adopt(&image.id, digest).await.map_err(|error| error.to_string())?;
+    };
+    context.exchange.adopt(&image.id, &identity).await.map_err(|error| error.to_string())?;
     tracing::info!(image = reference, "pulled a standby copy that no node could send");
     Ok(())
 }

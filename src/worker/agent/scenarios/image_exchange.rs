@@ -268,11 +268,20 @@ async fn standby_copy_that_no_peer_can_send_is_pulled_if_the_registry_has_that_i
 
     assign_as(&TestImage::new("another"));
     let report = site.reported("the failure", |report| report.failed.len() == 1).await;
-    for words in ["the containerd store cannot save", "from the registry: docker.io/library/app@sha256:"] {
+    for words in ["does not contain the image", "from the registry: docker.io/library/app@sha256:"] {
         assert!(report.failed[0].reason.contains(words) && report.held.is_empty(), "{report:?}");
     }
+    site.sim.make_unsavable(&image.digest());
     assign_as(&image);
-    site.holds(&[&image]).await;
+    site.reported("the pulled copy", |report| report.unsendable == [digest_of(&image)] && report.failed.is_empty())
+        .await;
+
+    // As an import, the image must be loaded again.
+    assert_eq!(site.request(Caller::Master, "HEAD", &path_of(&image), Vec::new()).await.0, 404);
+    let sender = FakePeer::start("sender", vec![Reply::Sends(image.archive(&[]))]).await;
+    site.assign(&[described(&image)], &[&sender]);
+    site.reported("the loaded copy", |report| report.held == [digest_of(&image)] && report.unsendable.is_empty()).await;
+    assert_eq!(sender.requests(), 1);
     site.agent.stop().await;
 }
 

@@ -9,7 +9,7 @@ use testkit::images::{ARCHITECTURE, Archive, TestImage, layer};
 use super::fixture::{Fixture, Kind, assert_fails, eventually, in_time};
 use crate::docker::Docker;
 use crate::sim::{Sim, SimOptions};
-use crate::{ArchiveStream, Error, Image, ImageEvent, ListedImage, Runtime, Scope};
+use crate::{ArchiveStream, Error, Image, ImageEvent, ImageIdentity, ListedImage, Runtime, Scope};
 
 /// An image that no other test has, with its digest.
 fn new_image(fixture: &Fixture, name: &str) -> (TestImage, Digest) {
@@ -75,7 +75,10 @@ pub async fn copy_is_loaded_found_saved_and_removed(fixture: &Fixture) {
     assert!(in_time("the load's event", events.by_ref().any(async |event| event == ImageEvent::Added)).await);
     let after_restart = fixture.node("n1");
     assert_eq!(after_restart.find_copy(&digest).await.unwrap().map(|found| found.id), Some(copy.id.clone()));
-    assert_eq!(runtime.configuration_digest(&copy.id).await.unwrap(), Some(digest.clone()));
+    assert_eq!(
+        runtime.identify_image(&copy.id).await.unwrap(),
+        Some(ImageIdentity { digest: digest.clone(), can_be_saved: true })
+    );
     let entry = listed(runtime, &copy.id).await.unwrap();
     assert!(entry.is_own_copy && entry.tags.is_empty() && entry.size_bytes > 0, "{entry:?}");
     assert_eq!(entry.configuration, Some(digest.clone()));
@@ -108,7 +111,10 @@ pub async fn image_that_was_there_before_outlives_its_copy(fixture: &Fixture) {
     load_by_hand(fixture, first.archive(&[&name])).await;
     let runtime = fixture.node("n1");
     let id = runtime.image_present(&name).await.unwrap().unwrap().id;
-    assert_eq!(runtime.configuration_digest(&id).await.unwrap(), Some(digest.clone()));
+    assert_eq!(
+        runtime.identify_image(&id).await.unwrap(),
+        Some(ImageIdentity { digest: digest.clone(), can_be_saved: true })
+    );
     runtime.keep_as_copy(&id, &digest).await.unwrap();
     assert!(!runtime.find_copy(&digest).await.unwrap().unwrap().is_copy_only);
     assert!(!runtime.remove_pulled_image(&id, std::slice::from_ref(&name)).await.unwrap(), "the copy protects it");
@@ -189,7 +195,10 @@ pub async fn image_for_several_platforms_is_exchanged_as_that_of_this_machine(fi
     load_by_hand(fixture, archive).await;
 
     let id = runtime.image_present(&name).await.unwrap().unwrap().id;
-    assert_eq!(runtime.configuration_digest(&id).await.unwrap(), Some(digest.clone()));
+    assert_eq!(
+        runtime.identify_image(&id).await.unwrap(),
+        Some(ImageIdentity { digest: digest.clone(), can_be_saved: true })
+    );
     let saved = save(runtime, &id).await;
     remove_by_hand(fixture, &name).await;
     assert_eq!(load_copy(runtime, &saved, &digest).await.architecture, ARCHITECTURE);

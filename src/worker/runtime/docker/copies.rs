@@ -17,7 +17,7 @@ use crate::limits::{
     ARCHIVE_DEADLINE, ARCHIVE_SILENCE, IMAGE_LIST_RETRIES, IMAGE_LIST_RETRY, LIST_DEADLINE, QUERY_DEADLINE,
     UNPACK_BYTES_PER_SECOND,
 };
-use crate::{ArchiveStream, Error, Image, ListedImage, Result};
+use crate::{ArchiveStream, Error, Image, ImageIdentity, ListedImage, Result};
 
 const LOADING: &str = "loading an image";
 const SAVING: &str = "saving an image";
@@ -77,17 +77,18 @@ impl Docker {
         Ok(archive.fuse().boxed())
     }
 
-    pub(super) async fn read_configuration_digest(&self, id: &str) -> Result<Option<Digest>> {
+    pub(super) async fn identify(&self, id: &str) -> Result<Option<ImageIdentity>> {
         let Some((id, names)) = self.names(id).await? else { return Ok(None) };
+        let whole = |digest: Digest| ImageIdentity { digest, can_be_saved: true };
         if !self.detected().await?.has_containerd_store {
-            return Ok(id.parse().ok());
+            return Ok(id.parse().ok().map(whole));
         }
         if let Some(digest) = names.configuration() {
-            return Ok(Some(digest));
+            return Ok(Some(whole(digest)));
         }
         let mut archive = self.save(&id).await?;
         let (chunks, reader) = ChunkReader::new();
-        let reading = base::blocking(move || image_archive::verify::configuration_digest(reader));
+        let reading = base::blocking(move || image_archive::verify::identify(reader));
         let feeding = async move {
             while let Some(chunk) = archive.next().await {
                 if chunks.send(chunk?).await.is_err() {
@@ -96,9 +97,9 @@ impl Docker {
             }
             Ok::<(), Error>(())
         };
-        let (digest, fed) = tokio::join!(reading, feeding);
+        let (identity, fed) = tokio::join!(reading, feeding);
         fed?;
-        digest.map(Some).map_err(|message| Error::Engine { what: SAVING.to_owned(), status: 0, message })
+        identity.map(Some).map_err(|message| Error::Engine { what: SAVING.to_owned(), status: 0, message })
     }
 
     pub(super) async fn own_copy(&self, digest: &Digest) -> Result<Option<Image>> {

@@ -53,9 +53,9 @@ use image_model::Digest;
 
 use crate::copies::{CopyTag, Provenance};
 use crate::{
-    Answer, ArchiveStream, AttachSpec, Connection, ContainerSpec, EventStream, ExecSpec, Image, ImageEventStream, Info,
-    ListedImage, Listing, Location, LogOptions, OutputStream, ProbeOutcome, Progress, PullSpec, Removed, Resources,
-    Result, Runtime, Sandbox, SandboxSpec, Scope, Session,
+    Answer, ArchiveStream, AttachSpec, Connection, ContainerSpec, EventStream, ExecSpec, Image, ImageEventStream,
+    ImageIdentity, Info, ListedImage, Listing, Location, LogOptions, OutputStream, ProbeOutcome, Progress, PullSpec,
+    Removed, Resources, Result, Runtime, Sandbox, SandboxSpec, Scope, Session,
 };
 
 impl Runtime for Docker {
@@ -155,8 +155,8 @@ impl Runtime for Docker {
         Box::pin(self.images())
     }
 
-    fn configuration_digest<'a>(&'a self, id: &'a str) -> Answer<'a, Option<Digest>> {
-        Box::pin(self.read_configuration_digest(id))
+    fn identify_image<'a>(&'a self, id: &'a str) -> Answer<'a, Option<ImageIdentity>> {
+        Box::pin(self.identify(id))
     }
 
     fn save_image<'a>(&'a self, id: &'a str) -> Answer<'a, ArchiveStream> {

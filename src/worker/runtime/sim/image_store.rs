@@ -48,11 +48,13 @@ pub(super) struct Images {
     pub archives: Archives,
     /// The archives that [`Sim::publish`] has put in the registry, by name.
     pub published: BTreeMap<String, Bytes>,
+    /// The ids that were given to `Sim::make_unsavable`.
+    pub unsavable: BTreeSet<String>,
 }
 
 impl Images {
     pub fn new(archives: Archives) -> Self {
-        Self { loaded: archives.read_index(), archives, published: BTreeMap::new() }
+        Self { loaded: archives.read_index(), archives, published: BTreeMap::new(), unsavable: BTreeSet::new() }
     }
 
     pub fn is_loaded(&self, id: &str) -> bool {

@@ -15,7 +15,9 @@ use super::pods::is_missing;
 use super::record::{Record, image_id};
 use super::{Inner, Shared, Sim};
 use crate::copies::{CopyTag, Provenance, is_reserved};
-use crate::{ArchiveStream, Error, Image, ImageEvent, ImageEventStream, ImageUser, ListedImage, Result, image};
+use crate::{
+    ArchiveStream, Error, Image, ImageEvent, ImageEventStream, ImageIdentity, ImageUser, ListedImage, Result, image,
+};
 
 impl Inner {
     fn has_container_of(&self, id: &str) -> bool {
@@ -49,6 +51,11 @@ impl Sim {
             }
         }
         Ok(())
+    }
+
+    /// Makes the engine say that it cannot save the image with this id, as Docker's containerd store does if it lacks a blob.
+    pub fn make_unsavable(&self, id: &str) {
+        self.shared.inner().images.unsavable.insert(id.to_owned());
     }
 
     /// Removes a loaded image with all its tags, as `docker rmi --force` does.
@@ -101,8 +108,13 @@ impl Shared {
         Ok(listed.collect())
     }
 
-    pub(super) fn configuration_digest(&self, id: &str) -> Result<Option<Digest>> {
-        Ok(if self.reach()?.images.is_loaded(id) { id.parse().ok() } else { None })
+    pub(super) fn identify(&self, id: &str) -> Result<Option<ImageIdentity>> {
+        let inner = self.reach()?;
+        if !inner.images.is_loaded(id) {
+            return Ok(None);
+        }
+        let can_be_saved = !inner.images.unsavable.contains(id);
+        Ok(id.parse().ok().map(|digest| ImageIdentity { digest, can_be_saved }))
     }
 
     pub(super) fn save(&self, id: &str) -> Result<ArchiveStream> {

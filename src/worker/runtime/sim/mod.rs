@@ -31,8 +31,8 @@ use crate::copies::{CopyTag, Provenance};
 use crate::limits::{SIM_CONNECTIONS_WAITING, SIM_EVENTS_MAX, SIM_IMAGE_EVENTS_MAX};
 use crate::{
     Answer, ArchiveStream, AttachSpec, Connection, ContainerSpec, Error, Event, EventStream, ExecSpec, Image,
-    ImageEvent, ImageEventStream, Info, ListedImage, Listing, LogOptions, OutputStream, ProbeOutcome, Progress,
-    PullProgress, PullSpec, Resources, Result, Runtime, Sandbox, SandboxSpec, Scope, Session, image,
+    ImageEvent, ImageEventStream, ImageIdentity, Info, ListedImage, Listing, LogOptions, OutputStream, ProbeOutcome,
+    Progress, PullProgress, PullSpec, Resources, Result, Runtime, Sandbox, SandboxSpec, Scope, Session, image,
 };
 use archives::Archives;
 use disk::Disk;
@@ -418,8 +418,8 @@ impl Runtime for Sim {
         Box::pin(async { self.shared.list_images() })
     }
 
-    fn configuration_digest<'a>(&'a self, id: &'a str) -> Answer<'a, Option<Digest>> {
-        Box::pin(async move { self.shared.configuration_digest(id) })
+    fn identify_image<'a>(&'a self, id: &'a str) -> Answer<'a, Option<ImageIdentity>> {
+        Box::pin(async move { self.shared.identify(id) })
     }
 
     fn save_image<'a>(&'a self, id: &'a str) -> Answer<'a, ArchiveStream> {

@@ -169,6 +169,9 @@ fn stored_logins(state: &State, question: &Question) -> Vec<String> {
 fn sources(state: &State, digest: &Digest, receiver: &str) -> Sources {
     let mut sources = Sources { is_backed_up: image_state::is_backed_up(state, digest), ..Sources::default() };
     for holder in image_state::holders_after(state, digest, receiver) {
+        if image_state::is_unsendable(state, digest, &holder.name) {
+            continue;
+        }
         let agent = if holder.is_ready && holder.is_capable { agent_of(state, &holder.name).ok() } else { None };
         match agent {
             Some(agent) => sources.peers.push(Peer { node: holder.name.clone(), address: agent.address.to_string() }),

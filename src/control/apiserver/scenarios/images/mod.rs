@@ -180,7 +180,11 @@ impl Site {
 
     async fn report(&self, name: &str, held: &[&Image], started: Vec<Started>) -> Instructions {
         let held = held.iter().map(|image| image.digest.clone()).collect();
-        let report = Report { node_uid: name.to_owned(), held, started, failed: Vec::new() };
+        let report = Report { node_uid: name.to_owned(), held, started, ..Report::default() };
+        self.send_report(name, &report).await
+    }
+
+    async fn send_report(&self, name: &str, report: &Report) -> Instructions {
         decoded(&self.call(node(name), "POST", api::REPORT, &json!(report)).await)
     }
 

@@ -75,6 +75,23 @@ async fn standby_is_told_the_registrys_digest_only_of_a_public_image() {
 }
 
 #[tokio::test]
+async fn node_that_cannot_save_an_image_is_no_source_until_it_can() {
+    let site = three_nodes().await;
+    let one = image("1");
+    let pod = site.add_pod("d", "web-1", "a", "web");
+    let held = vec![one.digest.clone()];
+    let started = vec![start(&pod, &one, pulled(&[]), 1)];
+    let report = Report { node_uid: "a".to_owned(), held: held.clone(), unsendable: held, started, failed: Vec::new() };
+    site.send_report("a", &report).await;
+    assign(&site, "b", &one);
+    let peers = async || site.report("b", &[], Vec::new()).await.assignments[0].1.peers.len();
+    assert!(image_state::holds(&site.state(), &one.digest, "a"));
+    assert_eq!([peers().await, image_state::ready_holders(&site.state(), &one.digest).count()], [0, 0]);
+    site.report("a", &[&one], Vec::new()).await;
+    assert_eq!(peers().await, 1);
+}
+
+#[tokio::test]
 async fn false_claims_and_questions_of_a_node_change_and_reveal_nothing() {
     let site = three_nodes().await;
     let one = image("1");
@@ -282,11 +299,16 @@ async fn requests_of_an_agent_cost_the_same_in_a_cluster_ten_times_as_large() {
             let pod = site.add_pod(&name, "p", &name, "");
             site.report(&name, &[&one], vec![start(&pod, &one, pulled(&[]), 1)]).await;
         }
-        let holding = Holding { node: "b".to_owned(), node_uid: "b".to_owned(), digest: one.digest.clone() };
+        let holding = Holding {
+            node: "b".to_owned(),
+            node_uid: "b".to_owned(),
+            digest: one.digest.clone(),
+            is_unsendable: false,
+        };
         site.put_record(holding.key(), holding.object());
         let pod = site.add_pod("d", "web-1", "a", "web");
         let started = vec![start(&pod, &one, pulled(&[]), 1)];
-        let report = Report { node_uid: "a".to_owned(), held: vec![one.digest.clone()], started, failed: Vec::new() };
+        let report = Report { node_uid: "a".to_owned(), held: vec![one.digest.clone()], started, ..Report::default() };
 
         let mut costs = Vec::new();
         for (caller, path, body) in [
