@@ -72,7 +72,8 @@ pub fn replace(path: &Path, mut new: Kubeconfig) -> Result<(), Error> {
 /// Replaces a kubeconfig by `yaml`, but keeps the fields that the user has added to its entries.
 pub fn write_keeping_added_fields(path: &Path, yaml: &str) -> Result<(), Error> {
     // A file that is missing or invalid has no fields to keep.
-    let old = Document::parse(&std::fs::read_to_string(path).unwrap_or_default()).unwrap_or_default();
+    let old_text = crate::text_file::decode(&std::fs::read(path).unwrap_or_default()).unwrap_or_default();
+    let old = Document::parse(&old_text).unwrap_or_default();
     let new = Document::parse(yaml).unwrap_or_default();
     let mut merged = new.clone();
     merged.keep_added_fields(&old);
@@ -105,7 +106,8 @@ fn back_up_foreign_credentials(path: &Path, is_our_user: impl Fn(&str) -> bool) 
 }
 
 fn has_only_our_user(content: &[u8], is_our_user: impl Fn(&str) -> bool) -> bool {
-    let file: Value = serde_saphyr::from_str(&String::from_utf8_lossy(content)).unwrap_or_default();
+    let text = crate::text_file::decode(content).unwrap_or_default();
+    let file: Value = serde_saphyr::from_str(&text).unwrap_or_default();
     let Some(user) = file["users"][0]["name"].as_str() else { return false };
     let has_second_user = !file["users"][1].is_null();
     // Release 0.1.0 named its user `admin`. Other tools do too, so the cluster's name must match as well.
@@ -151,7 +153,9 @@ mod tests {
         replace(&path, made(&authority)).unwrap();
         assert_eq!(names(), ("barque".into(), "barque barque, master-1 master-1".into(), "admin".into()));
         let edited = std::fs::read_to_string(&path).unwrap().replace("a:1\n", "a:1\n    proxy-url: http://p:1\n");
-        std::fs::write(&path, edited).unwrap();
+        // As PowerShell saves it.
+        let utf16: Vec<u8> = format!("\u{feff}{edited}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&path, utf16).unwrap();
         replace(&path, made(&authority)).unwrap();
         assert_eq!(Kubeconfig::load(&path).unwrap().proxy_urls["barque"].expose(), "http://p:1");
         // The names in another cluster's file are not kept.
