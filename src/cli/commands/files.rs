@@ -21,7 +21,7 @@ pub fn warn_if_exposed(path: &Path) {
     if may_be_exposed(Platform::CURRENT, &resolve(path.to_owned()), profile.as_deref()) {
         eprintln!(
             "Warning: {} is outside your user profile, so other users may be able to read its secret. Move it into \
-             your profile, or restrict its permissions.",
+             your profile, or restrict its folder's permissions.",
             path.display()
         );
     }

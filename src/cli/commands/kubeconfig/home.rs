@@ -37,6 +37,7 @@ pub fn edit_own<T>(path: &Path, change: impl FnOnce(&mut Document) -> T) -> Resu
         identity::files::write_private(&backup, &bytes)?;
     }
     identity::files::write_private(path, after.to_yaml().as_bytes())?;
+    crate::files::warn_if_exposed(path);
     Ok(outcome)
 }
 

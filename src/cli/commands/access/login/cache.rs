@@ -59,6 +59,7 @@ impl Cache {
     /// Saves a session, readable only by the user, and marks the login attempt as successful.
     pub fn write(&self, session: &Cached) -> Result<(), Error> {
         identity::files::write_private(&self.path, serde_json::json!(session).to_string().as_bytes())?;
+        crate::files::warn_if_exposed(&self.path);
         // The file does not exist after a login with `--device`.
         let _ = std::fs::remove_file(self.attempt_path());
         Ok(())

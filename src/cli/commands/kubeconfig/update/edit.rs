@@ -49,6 +49,7 @@ pub fn rewrite(path: &Path, changes: &[Change<'_>], login: Option<LoginPlugin<'_
 fn write_keeping_owner(path: &Path, text: &str) -> Result<(), Error> {
     let before = std::fs::metadata(path).map_err(Error::file("read", path))?;
     files::write_private(path, text.as_bytes())?;
+    crate::files::warn_if_exposed(path);
     base::platform::copy_access(&before, path).map_err(Error::file("preserve the owner and mode of", path))
 }
 
