@@ -265,7 +265,7 @@ platform_tools() {
   fetch_clients
   # The Windows client: Wine, a compiler for a library that Wine lacks, and an identity provider.
   local package
-  for package in wine wine64 gcc-mingw-w64-x86-64-win32 curl; do need_package "$package"; done
+  for package in wine wine64 gcc-mingw-w64-x86-64-win32 curl openssl; do need_package "$package"; done
   fetch_glewlwyd
   need_package rpm
   # conda-forge's sysroots are the glibc of AlmaLinux. The other libraries are those of the same GCC release as RHEL's.

@@ -14,6 +14,7 @@ from harness.process import host, until
 from harness.root import CHECKOUT
 
 PROVIDER = CHECKOUT / "tests/harness/login/provider.py"
+TLS_PROXY = CHECKOUT / "tests/platforms/fixtures/tls_proxy.py"
 # All are part of Windows 10.
 SYSTEM_LIBRARIES = {
     "advapi32.dll",
@@ -23,7 +24,9 @@ SYSTEM_LIBRARIES = {
     "crypt32.dll",
     "kernel32.dll",
     "msvcrt.dll",
+    "ncrypt.dll",
     "ntdll.dll",
+    "secur32.dll",
     "userenv.dll",
     "ws2_32.dll",
 }
@@ -162,7 +165,8 @@ def test_status_why_and_plan_work_with_the_files_of_windows(lab: Lab) -> None:
     # A carriage return that reached the container's argument would show as a change.
     windows.sandbox.run("kubectl apply -f - && kubectl rollout status deployment/web", stdin=DEPLOYMENT.encode())
     windows.sandbox.write("scaled.yaml", scaled := DEPLOYMENT.replace("replicas: 2", "replicas: 3"))
-    expected = windows.sandbox.json("barque plan -f scaled.yaml -o json")["summary"]
+    expected = windows.sandbox.json("barque plan -f scaled.yaml -o json")["objects"][0]["diff"]
+    assert "+   replicas: 3" in expected, expected
     as_json = windows.sandbox.out("kubectl create --dry-run=client -o json -f scaled.yaml")
     for name, content in {
         "crlf.yaml": with_crlf(scaled).encode(),
@@ -172,9 +176,9 @@ def test_status_why_and_plan_work_with_the_files_of_windows(lab: Lab) -> None:
     }.items():
         windows.write(rf"manifests\{name}", content)
         plan = json.loads(windows.barque(rf"plan -f manifests\{name} -o json").stdout)
-        assert plan["summary"] == expected, (name, plan)
+        assert plan["objects"][0]["diff"] == expected, (name, plan)
     plan = json.loads(windows.barque("plan -f - -o json", stdin=with_crlf(scaled).encode()).stdout)
-    assert plan["summary"] == expected, plan
+    assert plan["objects"][0]["diff"] == expected, plan
 
 
 def test_kubeconfigs_are_found_and_written_by_the_rules_of_windows(lab: Lab) -> None:
@@ -207,6 +211,30 @@ def test_kubeconfigs_are_found_and_written_by_the_rules_of_windows(lab: Lab) -> 
     kubeconfig["users"][0]["user"] = {"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "get-token"}}
     windows.write(r".kube\config", json.dumps(kubeconfig).encode())
     assert "master-1" in windows.barque("status", WINEPATH=r"C:\tools").stdout
+
+
+def test_proxy_is_verified_with_the_certificate_store_and_ssl_cert_file(lab: Lab) -> None:
+    windows = computer_with_cluster(lab)
+    sandbox = windows.sandbox
+    request = "openssl req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
+    sandbox.run(f"{request} -subj /CN=company -keyout ca.key -out ca.pem -addext basicConstraints=critical,CA:TRUE")
+    sandbox.run(
+        f"{request} -subj /CN=proxy -keyout proxy.key -out proxy.pem -CA ca.pem -CAkey ca.key"
+        " -addext subjectAltName=IP:127.0.0.1"
+    )
+    sandbox.spawn("proxy", f"{TLS_PROXY} 3128 proxy.pem proxy.key")
+    until("the proxy", lambda: sandbox.out("grep listening proxy.log"))
+    kubeconfig = sandbox.json("kubectl config view --raw --minify -o json")
+    kubeconfig["clusters"][0]["cluster"]["proxy-url"] = "https://127.0.0.1:3128"
+    windows.write(r".kube\config", json.dumps(kubeconfig).encode())
+
+    refused = windows.try_barque("access")
+    assert refused.status != 0 and "add the proxy's CA" in refused.stderr, refused
+    authority = (sandbox.directory / "ca.pem").read_text()
+    windows.write("company.pem", with_crlf(authority).encode())
+    windows.barque("access", SSL_CERT_FILE=rf"{PROFILE}\company.pem")
+    windows.trust(authority)
+    windows.barque("access")
 
 
 def test_images_are_imported_from_files_and_pipes(lab: Lab) -> None:
