@@ -5,7 +5,7 @@
 use crate::{all_sources, read, shown};
 
 /// The files whose paths begin like this have neither idiom.
-const PLAIN: [&str; 29] = [
+const PLAIN: [&str; 30] = [
     "src/model/access_model/",
     "src/model/backup_model/",
     "src/model/image_model/",
