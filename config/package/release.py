@@ -62,7 +62,11 @@ class Release:
         notices = self.write_licenses(program, folder)
         name = f"barque-client-{self.sources.version}-{program.system}-{program.architecture}"
         write = archives.write_zip if program.system == "windows" else archives.write_tarball
-        write(folder, name, [built, self.sources.directory / "LICENSE", notices], self.sources.time)
+        files = {file.name: file for file in (built, self.sources.directory / "LICENSE", notices)}
+        # The client's messages cite pages of the manual by their paths in the checkout.
+        for page in sorted(self.sources.directory.glob("docs/**/*.md")):
+            files[str(page.relative_to(self.sources.directory))] = page
+        write(folder, name, files, self.sources.time)
         notices.unlink()
 
     def pack_packages(self, program: Program, built: Path, host_program: Path, folder: Path) -> None:

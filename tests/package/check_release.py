@@ -88,10 +88,11 @@ def check_packages(folder: Path, architecture: str, machine: str) -> None:
 def check_clients(folder: Path) -> None:
     for platform in ("linux-amd64", "linux-arm64", "macos-amd64", "macos-arm64"):
         files = tar_files(one(folder, f"barque-client-*-{platform}.tar.gz").read_bytes())
-        assert files.keys() == {"/barque", "/LICENSE", f"/{LICENSES}"}, files.keys()
+        names = {path.split("/")[1] for path in files}
+        assert names == {"barque", "docs", "LICENSE", LICENSES}, names
     with zipfile.ZipFile(one(folder, "barque-client-*-windows-amd64.zip")) as archive:
         names = {name.split("/")[1] for name in archive.namelist()}
-        assert names == {"barque.exe", "LICENSE", LICENSES}, names
+        assert names == {"barque.exe", "docs", "LICENSE", LICENSES}, names
 
 
 def main() -> None:

@@ -126,6 +126,17 @@ class Release(unittest.TestCase):
         (self.checkout / "docs/notes.txt").touch()
         self.assertIn("UNCOMMITTED", self.release(hook="exit 1").stdout)
 
+    def test_client_comes_with_the_pages_that_its_messages_cite(self) -> None:
+        (self.checkout / "docs/operate").mkdir(parents=True)
+        (self.checkout / "docs/operate/upgrades.md").write_text("# Upgrades")
+        self.built()
+        archives = sorted(self.out.glob("barque-client-*"))
+        self.assertEqual(len(archives), 5)
+        for archive in archives:
+            shutil.unpack_archive(archive, self.folder / archive.name)
+            pages = (self.folder / archive.name).glob("*/docs/operate/upgrades.md")
+            self.assertEqual([page.read_text() for page in pages], ["# Upgrades"], archive.name)
+
     def test_path_of_the_build_machine_is_refused(self) -> None:
         result = self.release(hook='echo "panicked at $BARQUE_BUILD/tree/src/main.rs" >>"$3"')
         self.assertEqual(result.returncode, 1)
