@@ -6,14 +6,14 @@ use std::path::Path;
 use clap::builder::Resettable;
 use clap::{Arg, Command, CommandFactory};
 
+use crate::Error;
 use crate::args::{Cli, CompletionArgs, ManArgs, help};
 use crate::output::print_out;
-use crate::{Error, version};
 
 /// Prints the manual page, or writes one for each command into a folder.
 pub fn man(args: &ManArgs) -> Result<(), Error> {
     // A page's foot has room for the release alone.
-    let mut root = help::with_examples().version(version::RELEASE);
+    let mut root = help::with_examples().version(versions::release());
     root.build();
     match &args.dir {
         Some(dir) => {

@@ -9,9 +9,6 @@ use crate::Error;
 use crate::args::{Output, VersionArgs};
 use crate::output::print_out;
 
-/// The release.
-pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
-
 /// The commit that the program was built from.
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
 
@@ -32,7 +29,7 @@ struct Version {
 impl Version {
     fn own() -> Self {
         Self {
-            release: RELEASE,
+            release: versions::release(),
             commit: COMMIT.get().copied().flatten(),
             kubernetes: versions::KUBERNETES,
             data_format: versions::DATA_FORMAT,
@@ -81,6 +78,6 @@ mod tests {
             own["kubernetes"].as_str().is_some_and(|level| level.starts_with("v1.") && !level.contains('+')),
             "{own}"
         );
-        assert!(own["data_format"].is_u64() && line().starts_with(RELEASE), "{own}");
+        assert!(own["data_format"].is_u64() && line().starts_with(versions::release()), "{own}");
     }
 }

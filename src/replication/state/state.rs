@@ -346,7 +346,8 @@ impl State {
                         Some(known) => known.clone(),
                         None => {
                             let answer = self.transact(transaction, &mut applied)?;
-                            applied.writes.extend(self.requests.record(transaction.id, transaction.at_ms, &answer)?);
+                            let at_ms = transaction.at_ms + u64::from(versions::has_fault(versions::Fault::Diverge));
+                            applied.writes.extend(self.requests.record(transaction.id, at_ms, &answer)?);
                             answer
                         }
                     };

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 /// The API level, with Barque's own version behind the plus sign.
 pub fn git_version() -> String {
-    format!("{}+barque.{}", versions::KUBERNETES, env!("CARGO_PKG_VERSION"))
+    format!("{}+barque.{}", versions::KUBERNETES, versions::release())
 }
 
 /// The body of `/version`. Major and minor are plain integers in text, as Helm and the conformance suite want them.

@@ -20,5 +20,5 @@ pub(crate) use heartbeat::send_heartbeats;
 pub(crate) use lease::renew_lease;
 pub(crate) use registration::keep_registered;
 pub(crate) use revocations::until_revoked;
-pub(crate) use status::{NodeFacts, VERSION};
+pub(crate) use status::{NodeFacts, version};
 pub(crate) use usage_report::report_usage;

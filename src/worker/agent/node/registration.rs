@@ -2,7 +2,7 @@
 //! when the cluster has marked the node as unreachable, and every few minutes.
 
 use super::status::{
-    NodeFacts, NodeProblems, VERSION, acknowledged_number, acknowledged_until, is_marked_unreachable, rollback_message,
+    NodeFacts, NodeProblems, acknowledged_number, acknowledged_until, is_marked_unreachable, rollback_message, version,
 };
 use super::{annotations, device_resources};
 use crate::context::Context;
@@ -162,7 +162,7 @@ pub(crate) async fn keep_registered(
         wanted.extend(probes.borrow_and_update().clone());
         wanted.insert(placement::claims::replicas::DRBD, drbd.borrow_and_update().clone());
         if !facts.options.hollow {
-            wanted.insert(backup_model::sharing::AGENT_ANNOTATION, Some(VERSION.to_owned()));
+            wanted.insert(backup_model::sharing::AGENT_ANNOTATION, Some(version()));
             wanted.insert(image_model::api::CAPABLE_ANNOTATION, Some("true".to_owned()));
         }
         wanted.insert(DEFAULT_HANDLER_PODS, default_handler_pods(&context));

@@ -19,7 +19,9 @@ use crate::status_patch::status_patch;
 use crate::{MachineStop, Options};
 
 /// The reported kubelet version: that of the API, and Barque's after the plus sign.
-pub(crate) const VERSION: &str = concat!("v1.37.0+barque.", env!("CARGO_PKG_VERSION"));
+pub(crate) fn version() -> String {
+    format!("{}+barque.{}", versions::KUBERNETES, versions::release())
+}
 
 /// Whether a node's pods are on the container engine's bridge, where they reach less. Not `NetworkUnavailable`, which
 /// keeps pods away from a node.
@@ -166,8 +168,8 @@ impl NodeFacts {
                 "kernelVersion": self.info.kernel,
                 "osImage": self.info.os_image,
                 "containerRuntimeVersion": format!("{}://{}", self.info.engine, self.info.version),
-                "kubeletVersion": VERSION,
-                "kubeProxyVersion": VERSION,
+                "kubeletVersion": version(),
+                "kubeProxyVersion": version(),
                 "operatingSystem": "linux",
                 "architecture": self.info.architecture,
             },
@@ -383,7 +385,7 @@ mod tests {
             status["addresses"].as_array().unwrap().iter().map(|one| one["address"].as_str().unwrap()).collect();
         assert_eq!(addresses, ["10.0.0.7", "fd00::7", "n1"]);
         assert_eq!(status["daemonEndpoints"]["kubeletEndpoint"]["Port"], 10250);
-        assert_eq!(status["nodeInfo"]["kubeletVersion"], VERSION);
+        assert_eq!(status["nodeInfo"]["kubeletVersion"], version());
         assert_eq!(status["nodeInfo"]["containerRuntimeVersion"], "docker://20.10");
         let mut outside = facts();
         outside.options.external_address = Some([203, 0, 113, 7].into());

@@ -18,7 +18,7 @@ use crate::instruments::{
     CGROUP_OPERATIONS, EVICTIONS, IMAGE_TRANSFER_BYTES, IMAGE_TRANSFERS, POD_OPERATIONS, POD_STARTS, PROBES,
     ProbeSeries, RELIST_INTERVALS, RELISTS, RENEWAL_ERRORS, STORAGE_OPERATIONS,
 };
-use crate::node::VERSION;
+use crate::node;
 use crate::stats::{Summary, VolumeStats};
 use crate::{Certificates, StoredCertificate, usage};
 
@@ -190,7 +190,8 @@ fn show_process(text: &mut Exposition) {
     let own = usage::process::own_usage().unwrap_or_default();
     text.counter("process_cpu_seconds_total", "CPU time used by the agent", Duration::from_nanos(own.cpu_nanos));
     text.gauge("process_resident_memory_bytes", "Resident memory of the agent", own.resident_bytes);
-    let version = Labels::new([("git_version", VERSION)]);
+    let git_version = node::version();
+    let version = Labels::new([("git_version", git_version.as_str())]);
     text.gauges("kubernetes_build_info", "The agent's version. The value is always 1", [(version, 1_u64)]);
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::admin::{leader, quorum, status};
 use crate::args::{AdministratorOptions, Output, UpgradeArgs, UpgradeCommand};
-use crate::{Error, kubeconfig, version};
+use crate::{Error, kubeconfig};
 use plan::{Cluster, Master, Node, Release};
 use policies::Policies;
 
@@ -34,7 +34,7 @@ pub async fn run(args: UpgradeArgs) -> Result<(), Error> {
 }
 
 fn own() -> Release {
-    Release { version: Some(version::RELEASE.to_owned()), level: state::level::known() }
+    Release { version: Some(versions::release().to_owned()), level: state::level::known() }
 }
 
 async fn check(options: AdministratorOptions) -> Result<(), Error> {
