@@ -5,16 +5,18 @@
 use crate::{all_sources, read, shown};
 
 /// The files whose paths begin like this have neither idiom.
-const PLAIN: [&str; 30] = [
+const PLAIN: [&str; 34] = [
     "src/model/access_model/",
     "src/model/backup_model/",
     "src/model/image_model/",
+    "src/model/maintenance_model/",
     "src/model/messages/",
     "src/model/notification_model/",
     "src/model/oidc/",
     "src/model/replica_model/",
     "src/model/rollout_model/",
     "src/transport/bucket/",
+    "src/transport/package_archive/",
     "src/transport/repository/",
     "src/control/apiserver/access/",
     "src/control/apiserver/barque_api/access/",
@@ -24,10 +26,12 @@ const PLAIN: [&str; 30] = [
     "src/control/controllers/images/",
     "src/control/controllers/workloads/job/",
     "src/insight/explain/",
+    "src/insight/maintenance/",
     "src/insight/notifications/",
     "src/worker/agent/backups/",
     "src/worker/agent/image_exchange/",
     "src/worker/devices/",
+    "src/worker/maintainer/",
     "src/worker/volumes/replicas/",
     "src/cli/commands/access/",
     "src/cli/commands/admin/backup",

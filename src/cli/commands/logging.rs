@@ -19,9 +19,10 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// request bodies, which contain Secrets.
 const OWN_CRATES: &str = "access_model admission agent apiserver backup_model backups barque base bucket cel client \
     commands config_model configuration consensus controllers crd dashboard dashboard_server devices distribution \
-    database egress explain health identity image_archive image_model image_state master messages network_model \
-    node notification_model notifications objects oidc placement plan plan_model pod_network pods policy_feed rbac \
-    registry replica_model repository rollout_model router runtime scheduler spdy state store versions views volumes";
+    database egress explain health identity image_archive image_model image_state maintainer maintenance \
+    maintenance_model master messages network_model node notification_model notifications objects oidc \
+    package_archive placement plan plan_model pod_network pods policy_feed rbac registry replica_model repository \
+    rollout_model router runtime scheduler spdy state store versions views volumes";
 /// Modules of a component that are in another crate: their names as part of the component, and their targets. So a level
 /// for `agent` applies to all of the agent.
 const ALIASES: &[(&str, &str)] = &[

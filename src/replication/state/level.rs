@@ -16,7 +16,7 @@
 /// 3. Release 0.4.0: [`PROTECTION_FINALIZERS`], [`DIGESTS`], [`RUNTIME_HANDLERS`], [`BACKUP_STORE`],
 ///    [`REPLICATED_VOLUMES`] and [`ACCESS_RECORDS`].
 /// 4. Release 0.5.0: [`BACKUP_RUNS`], [`CHECKED_RESTORES`], [`UNSUPPORTED_COLUMNS`], [`JOURNAL_BUDGET`], [`SITE_SUCCESSION`],
-///    [`TOKEN_ISSUERS`], [`MOVES`], [`ROLLBACKS`], [`NOTIFICATIONS`] and [`IMAGES`].
+///    [`TOKEN_ISSUERS`], [`MOVES`], [`ROLLBACKS`], [`NOTIFICATIONS`], [`IMAGES`] and [`MAINTENANCE`].
 pub const LEVEL: u32 = 4;
 
 /// The level from which NetworkPolicies are enforced. Older masters cannot serve them to agents.
@@ -81,6 +81,9 @@ pub const NOTIFICATIONS: u32 = 4;
 
 /// The level from which images are imported, and exchanged between nodes. Older masters would not resolve an imported name.
 pub const IMAGES: u32 = 4;
+
+/// The level from which the leader reboots and upgrades machines. An older leader would abandon an operation halfway.
+pub const MAINTENANCE: u32 = 4;
 
 /// The newest level that this process knows.
 pub fn known() -> u32 {

@@ -1,0 +1,1 @@
+//! The masters' part of rolling reboots and upgrades: starts an operation, and advances it on the leader.

@@ -1,0 +1,1 @@
+//! Reads the packages of Barque: Debian packages, RPMs and tarballs.
