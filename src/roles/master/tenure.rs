@@ -74,6 +74,10 @@ pub async fn run(mut dependencies: Dependencies) {
             Some(Err(_)) | None => return,
         };
         following.abort_and_join().await;
+        if versions::has_fault(versions::Fault::ExitAsLeader) {
+            tracing::error!("planted fault: exiting as leader");
+            std::process::exit(1);
+        }
         info!(token = token.0, "starting scheduler and controllers");
         let scope = dependencies.stopping.child();
         let published = dependencies.published.borrow_and_update().clone();

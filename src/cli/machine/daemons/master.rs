@@ -8,7 +8,7 @@ use tracing::info;
 
 use crate::Error;
 use crate::daemons::dashboard::OnMaster;
-use crate::daemons::notify;
+use crate::daemons::{faults, notify};
 use crate::local::process;
 
 /// Runs the master.
@@ -17,6 +17,7 @@ pub async fn run(args: MasterArgs) -> Result<(), Error> {
     let path = args.config.ok_or_else(|| Error::Usage("no configuration file: pass --config FILE".to_owned()))?;
     let file: MasterFile = configuration::read(&path)?;
     logging::init(&args.log, file.log.as_ref())?;
+    faults::plant().await?;
     let options = master::Options {
         dashboard: Some(std::sync::Arc::new(OnMaster::default())),
         config_file: path.canonicalize().ok(),

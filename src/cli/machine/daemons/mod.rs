@@ -1,6 +1,7 @@
 //! The long-running processes: `barque master`, `node`, `gateway` and `hollow`.
 
 mod dashboard;
+mod faults;
 pub(crate) mod gateway;
 pub(crate) mod gateway_epoch;
 pub(crate) mod hollow;

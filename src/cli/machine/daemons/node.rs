@@ -6,13 +6,14 @@ use configuration::NodeFile;
 use node::{Hooks, Settings};
 
 use crate::Error;
-use crate::daemons::{node_stop, notify};
+use crate::daemons::{faults, node_stop, notify};
 use crate::local::process;
 
 /// Runs the node until a signal comes.
 pub async fn run(args: NodeArgs) -> Result<(), Error> {
     let file: NodeFile = args.config.as_deref().map(configuration::read).transpose()?.unwrap_or_default();
     logging::init(&args.log, file.log.as_ref())?;
+    faults::plant_in_agent(args.config.as_deref()).await?;
     let settings = settings(args, file)?;
     let hooks = Hooks {
         ready: notify::ready,
