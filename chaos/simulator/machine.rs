@@ -219,6 +219,7 @@ impl Machine {
             incarnation: base::random::u128(),
             sealer: None,
             announced: Arc::new(|_| Ok(())),
+            repair: consensus::RepairOptions::default(),
             // The first reason counts.
             fatal: Arc::new(move |reason| drop(fatal.try_send(reason))),
         }

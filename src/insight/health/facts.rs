@@ -170,6 +170,10 @@ pub struct MemberFacts {
     pub damage: Option<Damage>,
     /// Whether its state differs from that of the reporting master.
     pub state_differs: bool,
+    /// Whether it had the state of the reporting master in their last comparison. Releases up to 0.4.0 do not say.
+    pub state_agrees: bool,
+    /// Whether its state began to differ while it ran another release than the reporting master.
+    pub differed_across_releases: bool,
 }
 
 impl MemberFacts {

@@ -46,7 +46,9 @@ use crate::raft_storage::writer::{Writer, WriterContext};
 use crate::recovery::Remains;
 use crate::rollback::{Halt, Handles, Mark, Monitor, interrupted_install};
 use crate::types::{LogId, Membership, MetricsReceiver, Payload, Raft, submit};
-use crate::{Error, Limits, Member, Options, Status, Timers, membership, quorum, removal, search, status};
+use crate::{
+    Error, Limits, Member, Options, RepairOptions, Status, Timers, membership, quorum, removal, search, status,
+};
 
 /// Deadline for openraft to stop; after it, openraft ends with the process.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
@@ -169,7 +171,9 @@ impl Consensus {
         .await;
         let (machine, replica, applied) =
             loaded.map_err(|error| Error::Stopped(format!("failed to load the state: {error}")))??;
-        let (time_ms, checkpoints, findings) = (machine.time_ms(), machine.checkpoints(), Arc::<Findings>::default());
+        let time_ms = machine.time_ms();
+        let checkpoints = machine.checkpoints();
+        let findings = Arc::new(Findings::new(&options.repair.last_known));
         let applied_membership = machine.membership();
         let scrub = Scrub {
             id: options.id,
@@ -310,7 +314,7 @@ impl Consensus {
             "snapshots",
             snapshots.run(inner.raft.clone(), log, inner.applied.clone(), loaded_index, catching_up),
         );
-        tasks.spawn_critical("comparison", inner.comparison().run());
+        tasks.spawn_critical("comparison", inner.comparison(options.repair).run());
         tasks.spawn_critical("scrub", scrub.run());
         tasks.spawn("watchdog", watchdog(inner.raft.clone(), Arc::clone(&inner.durability), fatal));
         Ok((Arc::new(Self { inner, scope, tasks: Mutex::new(Some(tasks)), files, closed, corruption }), replica))
@@ -398,12 +402,14 @@ impl Consensus {
         self.applied_until(|index| *index >= target).await;
     }
 
-    /// Waits until the members or the cluster level differ from those of `known`.
+    /// Waits until the members, the suspects among them or the cluster level differ from those of `known`.
     pub async fn masters_changed(&self, known: &LastKnown) {
         // On a follower all of openraft's metrics change with each append, so they are not waited for.
         let (metrics, mut applied) = (self.inner.raft.server_metrics(), self.inner.applied_membership.clone());
         let members = async {
-            while metrics.borrow_watched().membership_config.nodes().eq(&known.members) {
+            while metrics.borrow_watched().membership_config.nodes().eq(&known.members)
+                && self.inner.findings.suspects() == known.suspects
+            {
                 if matches!(timeout(MEMBERS_CHECK_EVERY, applied.changed()).await, Ok(Err(_))) {
                     // Consensus has ended.
                     std::future::pending().await
@@ -630,10 +636,11 @@ impl Inner {
             members: seen.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect(),
             progress: Mark { term: seen.vote.leader_id.term, committed },
             span: self.monitor.span(),
+            suspects: self.findings.suspects(),
         }
     }
 
-    fn comparison(&self) -> Comparison {
+    fn comparison(&self, options: RepairOptions) -> Comparison {
         Comparison {
             id: self.id,
             raft: self.raft.clone(),
@@ -643,6 +650,7 @@ impl Inner {
             findings: Arc::clone(&self.findings),
             monitor: Arc::clone(&self.monitor),
             counters: Arc::clone(&self.counters),
+            options,
         }
     }
 

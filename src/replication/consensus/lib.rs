@@ -59,7 +59,7 @@ mod tests;
 pub use cluster_identity::assign_to_cluster;
 pub use consensus::Consensus;
 pub use error::Error;
-pub use integrity::{Applicant, Clearance, Denial, LastKnown, Salvage};
+pub use integrity::{Applicant, Clearance, Denial, LastKnown, RepairOptions, Salvage};
 pub use leadership::Leadership;
 pub use leadership::api_address::Announcing;
 pub use network::tls::{TlsDialer, TlsListener, answers};

@@ -9,7 +9,7 @@ use std::time::Duration;
 use objects::Sealer;
 
 use crate::network::transport::{Dialer, Listener};
-use crate::{Error, Member};
+use crate::{Error, Member, RepairOptions};
 
 /// Timers of heartbeats and elections. A follower starts a pre-vote after `election_max` of silence of the leader, plus
 /// a random delay up to `election_max - election_min`.
@@ -127,6 +127,8 @@ pub struct Options {
     pub sealer: Option<Arc<dyn Sealer>>,
     /// Takes what the leader announces to every master; an error is the reason against it. May block.
     pub announced: Announced,
+    /// What decides whether this master is repaired when its state differs.
+    pub repair: RepairOptions,
     /// Called when durability can no longer be guaranteed (the disk failed): the process must end.
     pub fatal: Arc<dyn Fn(String) + Send + Sync>,
 }

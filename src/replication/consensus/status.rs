@@ -62,6 +62,12 @@ pub struct MemberStatus {
     /// Its state differed from that of this master in the last comparison, or in one that no quorum has decided since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub state_differs: bool,
+    /// It had the digest of this master in the last comparison, at most two seconds ago. True for this master itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub state_agrees: bool,
+    /// Its state has differed from that of this master while it ran another release, and has not agreed since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub differed_across_releases: bool,
 }
 
 /// This master's view of the cluster.
@@ -134,6 +140,7 @@ pub fn status(inner: &Inner) -> Status {
     let voters: Vec<u64> = membership.voter_ids().collect();
     let last_log = seen.last_log_index.unwrap_or(0);
     let round = inner.findings.round();
+    let suspects = inner.findings.suspects();
     let members = membership
         .nodes()
         .map(|(id, member)| {
@@ -164,6 +171,8 @@ pub fn status(inner: &Inner) -> Status {
                 refused_clone: condition.refused_clone,
                 damage: inner.damage(*id),
                 state_differs: inner.findings.differs(*id),
+                state_agrees: own || round.agreeing.contains(id),
+                differed_across_releases: suspects.contains(*id),
             }
         })
         .collect();

@@ -253,6 +253,7 @@ async fn serve(
             incarnation: base::random::u128(),
             sealer: Some(data_keys.clone()),
             announced: Arc::new(move |message| hearing.hear(message)),
+            repair: repair::options(&options.dir),
             fatal: Arc::new(move |reason: String| {
                 // A full channel already holds a reason to end.
                 let _ = fatal.try_send(reason);

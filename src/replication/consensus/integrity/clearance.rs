@@ -15,6 +15,7 @@ use database::{Owner, Storage};
 use serde::{Deserialize, Serialize};
 
 use super::message::Assessment;
+use super::releases::Suspects;
 use crate::quorum::is_quorum;
 use crate::raft_storage::state_machine::load_applied;
 use crate::rollback::{Mark, Span, emptied, stored_span};
@@ -29,6 +30,8 @@ pub struct LastKnown {
     pub(crate) members: BTreeMap<u64, Member>,
     pub(crate) progress: Mark,
     pub(crate) span: Option<Span>,
+    #[serde(default, skip_serializing_if = "Suspects::is_empty")]
+    pub(crate) suspects: Suspects,
 }
 
 impl LastKnown {

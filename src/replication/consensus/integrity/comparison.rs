@@ -15,6 +15,7 @@ use tracing::warn;
 use super::checkpoints::{Checkpoint, Checkpoints};
 use super::findings::{Findings, Round};
 use super::message::Digests;
+use super::releases::{RepairOptions, reason_against_repair};
 use crate::counters::{Counters, count};
 use crate::network::{Peers, Request, Response};
 use crate::quorum::is_quorum;
@@ -36,6 +37,7 @@ pub struct Comparison {
     pub findings: Arc<Findings>,
     pub monitor: Arc<Monitor>,
     pub counters: Arc<Counters>,
+    pub options: RepairOptions,
 }
 
 impl Comparison {
@@ -63,20 +65,36 @@ impl Comparison {
         let (members, voters) = (config.membership(), config.membership().get_joint_config());
         // Before the others are asked: of two damaged masters, at least one then learns of the other.
         let own_damage = self.findings.damage(self.id);
+        // Also before: a master may disconnect right after its answer.
+        let other_release =
+            members.nodes().map(|(id, _)| *id).filter(|id| self.peers.runs_other_release(*id)).collect();
         let entries: Vec<LogId> = samples.iter().map(|(entry, _)| *entry).collect();
         let asked = members.nodes().filter(|(id, _)| **id != self.id).map(|(id, other)| self.ask(*id, other, &entries));
         let answers: BTreeMap<u64, Digests> = futures::future::join_all(asked).await.into_iter().flatten().collect();
-        let round = judge(self.id, voters, samples, &answers);
-        for peer in round.differing.difference(&self.findings.round().differing) {
+        let round = Round { other_release, ..judge(self.id, voters, samples, &answers) };
+        let previous = self.findings.round();
+        for peer in round.differing.difference(&previous.differing) {
             warn!(peer, "a peer has applied the same log entries, but its state differs from the local state");
         }
         answers.iter().for_each(|(id, answer)| self.findings.record_damage(*id, answer.damage.clone()));
         self.findings.record_round(round.clone(), |id| id == self.id || members.get_node(&id).is_some());
         match round.verdict? {
-            (index, false) => return Some(format!("its state at log entry {index} differs from that of a majority")),
+            (index, false) => return self.outvoted(voters, &round, &previous, index),
             (_, true) => count(&self.counters.comparisons),
         }
         own_damage.filter(|_| others_have_quorum(voters, &round, &answers)).map(|damage| damage.reason)
+    }
+
+    /// Returns the reason to halt, unless a release may be why this master differs from a majority at entry `index`.
+    fn outvoted(&self, voters: &[BTreeSet<u64>], round: &Round, previous: &Round, index: u64) -> Option<String> {
+        let is_on_trial = (self.options.is_on_trial)(&self.replica.shared());
+        let Some(reason) = reason_against_repair(voters, round, &self.findings.suspects(), is_on_trial) else {
+            return Some(format!("its state at log entry {index} differs from that of a majority"));
+        };
+        if !matches!(previous.verdict, Some((_, false))) {
+            warn!(index, reason, "the state of this master differs from that of a majority, and is not repaired");
+        }
+        None
     }
 
     async fn ask(&self, id: u64, member: &Member, entries: &[LogId]) -> Option<(u64, Digests)> {

@@ -5,6 +5,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use state::damage::Damage;
 
+use super::LastKnown;
+use super::releases::Suspects;
+
 /// For how many rounds a dispute outlasts the answers of the other side, which may be restarting.
 const DISPUTE_ROUNDS: u32 = 60;
 
@@ -15,6 +18,8 @@ pub struct Round {
     pub agreeing: BTreeSet<u64>,
     /// Those that had another one.
     pub differing: BTreeSet<u64>,
+    /// The connected masters that run another release than this one.
+    pub other_release: BTreeSet<u64>,
     /// The index of the oldest entry at which one of them had another digest.
     pub differs_at: u64,
     /// The index of the newest entry at which a quorum had one digest, and whether that is this master's.
@@ -36,9 +41,16 @@ struct State {
     disputed_by: BTreeSet<u64>,
     /// By master, as each has last reported it.
     damage: BTreeMap<u64, Damage>,
+    suspects: Suspects,
 }
 
 impl Findings {
+    /// The findings of a master that starts.
+    pub fn new(last_known: &LastKnown) -> Self {
+        let suspects = last_known.suspects.after_start(versions::release());
+        Self(Mutex::new(State { suspects, ..State::default() }))
+    }
+
     /// Records a round, and forgets masters that are no longer members.
     pub fn record_round(&self, round: Round, is_member: impl Fn(u64) -> bool) {
         let mut state = self.state();
@@ -54,6 +66,7 @@ impl Findings {
             _ if is_contradicted => DISPUTE_ROUNDS,
             _ => state.disputed_for.saturating_sub(1),
         };
+        state.suspects.update(&round, &is_member);
         state.round = round;
         state.damage.retain(|id, _| is_member(*id));
     }
@@ -67,6 +80,10 @@ impl Findings {
     pub fn differs(&self, id: u64) -> bool {
         let state = self.state();
         state.round.differing.contains(&id) || state.disputed_for > 0 && state.disputed_by.contains(&id)
+    }
+
+    pub fn suspects(&self) -> Suspects {
+        self.state().suspects.clone()
     }
 
     /// The last round.
@@ -100,7 +117,7 @@ mod tests {
         let findings = Findings::default();
         let is_disputed_after = |agreeing: &[u64], differing: &[u64], verdict| {
             let [agreeing, differing] = [agreeing, differing].map(|ids| ids.iter().copied().collect());
-            findings.record_round(Round { agreeing, differing, differs_at: 7, verdict }, |_| true);
+            findings.record_round(Round { agreeing, differing, differs_at: 7, verdict, ..Round::default() }, |_| true);
             findings.is_disputed()
         };
         assert!(!is_disputed_after(&[1, 4], &[2], None));

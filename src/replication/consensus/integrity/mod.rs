@@ -6,8 +6,9 @@
 //! - `comparison`: every second it asks the others for their digests at entries that it has applied.
 //! - `scrub`: it reads its database slowly, and compares the rows with the state in memory.
 //!
-//! A master whose state differs from that of a quorum halts at once. One whose disk alone is damaged has a good state in
-//! memory, perhaps the only one, so it halts only if the others can go on without it.
+//! A master whose state differs from that of a quorum halts at once, unless a release may be the cause (`releases`). One
+//! whose disk alone is damaged has a good state in memory, perhaps the only one, so it halts only if the others can go on
+//! without it.
 //!
 //! A halted master asks the others (`applicant`) until they prove that they need nothing of its data (`clearance`). Its
 //! owner then replaces the data by a storage that [`Clearance::prepare`] has written, and starts it again. From there on
@@ -28,6 +29,7 @@ mod clearance;
 pub mod comparison;
 mod findings;
 pub mod message;
+mod releases;
 pub mod salvage;
 pub mod scrub;
 
@@ -35,4 +37,5 @@ pub use applicant::{Applicant, Denial};
 pub use checkpoints::Checkpoints;
 pub use clearance::{Clearance, LastKnown};
 pub use findings::Findings;
+pub use releases::RepairOptions;
 pub use salvage::Salvage;

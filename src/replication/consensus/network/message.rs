@@ -74,6 +74,13 @@ impl Features {
     }
 }
 
+/// The release in the response to a hello, where it follows the [`Features`]. Releases up to 0.4.0 do not send it, and
+/// further features must be sent behind it.
+pub fn read_release(welcome: &Frame) -> Option<String> {
+    let (.., release) = welcome.message::<(Response, About, Process, [bool; 4], String)>().ok()?;
+    Some(release)
+}
+
 /// Request for a pre-vote, sent before an election.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct PreVote {
@@ -294,6 +301,17 @@ mod tests {
         let released = Features { usage: true, ..Features::default() };
         assert_eq!(features(frame::encode(Kind::Hello, 0, &(&welcome, true))).await, released);
         assert_eq!(features(frame::encode(Kind::Hello, 0, &(&welcome, Features::ALL))).await, Features::ALL);
+    }
+
+    #[tokio::test]
+    async fn release_follows_the_features_and_is_unknown_for_an_older_master() {
+        let process = Process { incarnation: 1, address: "a:1".into() };
+        let older = (Response::Done, About { level: 2 }, process, Features::ALL);
+        let decode = async |bytes: Vec<u8>| frame::read(&mut &bytes[..]).await.unwrap().expect("a frame");
+        assert_eq!(read_release(&decode(frame::encode(Kind::Hello, 0, &older).unwrap()).await), None);
+        let welcome = decode(frame::encode(Kind::Hello, 0, &(&older, "0.6.0")).unwrap()).await;
+        assert_eq!(read_release(&welcome).as_deref(), Some("0.6.0"));
+        assert_eq!(Features::read(&welcome), Features::ALL);
     }
 
     /// The first frame of `bytes`, encoded again; `None` when it is refused.

@@ -15,7 +15,7 @@ use super::append_stream::DISTANT;
 use super::exits::Exits;
 use super::frame::{self, Frame, Kind};
 use super::link::{CallError, Link, PendingResponse};
-use super::message::{About, Features, Hello, Process, Request, Response};
+use super::message::{About, Features, Hello, Process, Request, Response, read_release};
 use super::transport::{Dialer, Stream};
 use crate::removal::REMOVED_MARK;
 use crate::rollback::{Halt, Monitor};
@@ -176,6 +176,11 @@ impl Peers {
         peers.get(&id).and_then(|peer| peer.shared.connection()).map(|open| open.remote.level)
     }
 
+    /// Whether a master is connected, and runs another release than this one.
+    pub fn runs_other_release(&self, id: u64) -> bool {
+        self.known(id).and_then(|peer| peer.shared.connection()).is_some_and(|open| !open.remote.has_same_release)
+    }
+
     /// Whether a master has answered lately.
     pub fn is_alive(&self, id: u64) -> bool {
         self.last_response(id).is_some_and(|at| at.elapsed() < DEAD_AFTER)
@@ -281,6 +286,8 @@ struct Remote {
     level: u32,
     process: Option<Process>,
     features: Features,
+    /// Whether it runs the release of this master.
+    has_same_release: bool,
 }
 
 /// An established connection.
@@ -429,7 +436,8 @@ async fn connect(caller: &Caller, id: u64, address: &str) -> io::Result<(Stream,
             // An older release says nothing of itself, and knows the first level only.
             let level = answer.message::<(Response, About)>().map_or(1, |(_, about)| about.level);
             let process = answer.message::<(Response, About, Process)>().ok().map(|(_, _, process)| process);
-            Ok((stream, Remote { level, process, features: Features::read(&answer) }))
+            let has_same_release = read_release(&answer).as_deref() == Some(versions::release());
+            Ok((stream, Remote { level, process, features: Features::read(&answer), has_same_release }))
         }
         Response::Refused(reason) => {
             if reason.starts_with(REMOVED_MARK) {

@@ -119,7 +119,7 @@ async fn greet(server: &Server, refusals: &LogLimit, caller: Accepted, from: &st
         return Err(io::Error::other(reason));
     }
     let about = About { level: state::level::known() };
-    let welcome = (Response::Done, about, server.peers.process(), Features::ALL);
+    let welcome = (Response::Done, about, server.peers.process(), Features::ALL, versions::release());
     stream.write_all(&frame::encode(Kind::Hello, 0, &welcome)?).await?;
     stream.flush().await?;
     Ok((hello.from, stream))

@@ -132,6 +132,7 @@ impl Cluster {
             incarnation: base::random::u128(),
             sealer: None,
             announced: Arc::new(|_| Ok(())),
+            repair: crate::RepairOptions::default(),
             fatal: Arc::new(move |reason| fatal.lock().unwrap().push(reason)),
         };
         let closed = storage.closed();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, Stopping};
-use consensus::{Applicant, Consensus, Denial, LastKnown, TlsDialer};
+use consensus::{Applicant, Consensus, Denial, LastKnown, RepairOptions, TlsDialer};
 use database::Storage;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -29,6 +29,11 @@ use crate::{Error, Options, Record, folder, record};
 const RETRY_MIN: Duration = Duration::from_secs(1);
 /// Interval in which the progress of this master is stored.
 const STORE_EVERY: Duration = Duration::from_secs(30);
+
+/// What consensus needs to decide whether a state that differs is damage.
+pub fn options(dir: &Path) -> RepairOptions {
+    RepairOptions { last_known: RepairFile::load(dir).last_known, ..RepairOptions::default() }
+}
 
 /// Replaces the data of a stopped master, if `error` says that it is damaged. Does nothing once it is `stopping`.
 ///
