@@ -32,6 +32,8 @@ use replica_model::{Phase, REBUILD_AFTER, Record, Replication};
 
 /// How long a planned takeover waits for the primary to unmount the volume, which a backup can delay.
 const UNMOUNT_DEADLINE: Duration = Duration::from_secs(120);
+/// Replaces [`REBUILD_AFTER`] during a rolling reboot, so that a server which boots slowly causes no full copy.
+const REBUILD_AFTER_REBOOT: Duration = Duration::from_secs(30 * 60);
 
 /// The state of a replica's node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -42,11 +44,18 @@ pub(super) struct NodeFacts {
     pub should_be_vacated: bool,
     /// Whether the node's agent runs, and so stops the pods that are being deleted.
     pub can_stop_pods: bool,
+    /// Whether `barque reboot` works on the node: from its cordon until its volumes are in sync again.
+    pub is_in_rolling_reboot: bool,
 }
 
 impl NodeFacts {
     /// A node that was deleted, or is marked as out of service.
-    pub const GONE: Self = Self { downtime: Some(Duration::MAX), should_be_vacated: true, can_stop_pods: false };
+    pub const GONE: Self = Self {
+        downtime: Some(Duration::MAX),
+        should_be_vacated: true,
+        can_stop_pods: false,
+        is_in_rolling_reboot: false,
+    };
 
     fn is_gone(&self) -> bool {
         self.downtime == Self::GONE.downtime
@@ -87,6 +96,12 @@ impl Facts<'_> {
         // `None` is less than any `Some`, so this is the longer of the times that are set.
         self.secondary.downtime.max(self.failing_for)
     }
+
+    /// Returns how long the secondary may be lost before it is rebuilt on another node. The longer time also holds for a
+    /// node that is Ready again, because its link has been failing since it went down.
+    fn rebuild_after(&self) -> Duration {
+        if self.secondary.is_in_rolling_reboot { REBUILD_AFTER_REBOOT } else { REBUILD_AFTER }
+    }
 }
 
 pub(super) struct Decision {
@@ -117,7 +132,7 @@ pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> Decision {
 
     let recheck_after = match takeover {
         Takeover::AfterUnmount(wait) => Some(wait),
-        _ => facts.secondary_lost_for().and_then(|lost_for| time_left(REBUILD_AFTER, lost_for)),
+        _ => facts.secondary_lost_for().and_then(|lost_for| time_left(facts.rebuild_after(), lost_for)),
     };
     Decision { replication: next, recheck_after }
 }
@@ -126,7 +141,7 @@ pub(super) fn decide(replication: &Replication, facts: &Facts<'_>) -> Decision {
 /// disconnect from the old secondary.
 fn plan_rebuild(replication: &mut Replication, facts: &Facts<'_>) {
     let is_primary_serving = facts.primary.downtime.is_none() && is_primary_published(replication);
-    let is_secondary_lost = facts.secondary_lost_for().is_some_and(|lost_for| lost_for >= REBUILD_AFTER);
+    let is_secondary_lost = facts.secondary_lost_for().is_some_and(|lost_for| lost_for >= facts.rebuild_after());
     replication.needs_spare = is_primary_serving && is_secondary_lost;
     if !replication.needs_spare {
         replication.spare = None;
@@ -248,4 +263,42 @@ pub(super) fn is_stranded(record: &Record, pod: &PodFacts<'_>, all_pods: &[PodFa
     let is_primary_in_use = all_pods.iter().any(|other| other.node == record.primary.node && !other.is_deleting);
     let can_take_over = pod.node == record.secondary.node && record.has_current_secondary() && !is_primary_in_use;
     pod.node != record.primary.node && !can_take_over
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn minutes(count: u64) -> Duration {
+        Duration::from_secs(60 * count)
+    }
+
+    /// Whether a spare is needed for a volume in use, and when to decide again.
+    fn rebuild(secondary: NodeFacts, failing_for: Option<Duration>) -> (bool, Option<Duration>) {
+        let mut replication = Replication::new("uid", Record::new(0, "a", "b"));
+        replication.reports.insert("a".into(), Report { is_published: true, ..Report::default() });
+        let facts = Facts {
+            epoch: 0,
+            now: 0,
+            failing_for,
+            handover_age: Duration::ZERO,
+            primary: NodeFacts::default(),
+            secondary,
+            pods: &[],
+            wants_one_copy: false,
+            is_deleted: false,
+        };
+        let decision = decide(&replication, &facts);
+        (decision.replication.needs_spare, decision.recheck_after)
+    }
+
+    #[test]
+    fn secondary_in_a_rolling_reboot_is_rebuilt_only_after_thirty_minutes() {
+        let down = |count| NodeFacts { downtime: Some(minutes(count)), ..NodeFacts::default() };
+        let rebooting = |node| NodeFacts { is_in_rolling_reboot: true, ..node };
+        assert_eq!(rebuild(down(10), None), (true, None));
+        assert_eq!(rebuild(rebooting(down(10)), None), (false, Some(minutes(20))));
+        assert_eq!(rebuild(rebooting(down(30)), None), (true, None));
+        assert_eq!(rebuild(rebooting(NodeFacts::default()), Some(minutes(25))), (false, Some(minutes(5))));
+    }
 }

@@ -41,6 +41,8 @@ use decide::{Facts, NodeFacts, PodFacts};
 const COMPONENT: &str = "volume-replica-controller";
 /// The condition of a claim that says whether both copies of its volume have all writes.
 const CONDITION: &str = "Replicated";
+/// The annotation of a node that `barque reboot` works on. A node that sets it itself only delays its own replacement.
+const IN_ROLLING_REBOOT: &str = "barque.io/rebooting";
 
 pub(crate) struct VolumeReplicas {
     context: Context,
@@ -169,10 +171,17 @@ impl VolumeReplicas {
         }
 
         let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
+        let is_in_rolling_reboot =
+            node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(IN_ROLLING_REBOOT));
         let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let ready = conditions.find(|condition| condition.type_ == "Ready").cloned().unwrap_or_default();
         if ready.status == "True" {
-            return NodeFacts { downtime: None, should_be_vacated: is_cordoned, can_stop_pods: true };
+            return NodeFacts {
+                downtime: None,
+                should_be_vacated: is_cordoned,
+                can_stop_pods: true,
+                is_in_rolling_reboot,
+            };
         }
 
         let reason = ready.reason.as_deref().unwrap_or_default();
@@ -186,6 +195,7 @@ impl VolumeReplicas {
             should_be_vacated: is_cordoned || Outage::of(reason) == Outage::Down,
             // `False` with one of these reasons comes from an agent that still runs, and is stopping its pods.
             can_stop_pods: ready.status == "False" && [REBOOTING, SHUTTING_DOWN].contains(&reason),
+            is_in_rolling_reboot,
         }
     }
 
