@@ -1,21 +1,17 @@
 """All machines are lost, and the commands of docs/operate/restore-cluster.md bring the site back on others."""
 
-import tempfile
 import time
-from pathlib import Path
 
-from harness import manifests, root, s3
+from harness import manifests, s3
 from harness.cluster import Cluster, join_command
+from harness.host_images import POSTGRES, TRAEFIK, with_images
 from harness.lab import Lab
 from harness.machine import Machine
-from harness.process import host, until
-from harness.site import on_each
+from harness.process import until
 
 from .install import interrupt
 from .replacement import manual
 
-POSTGRES = "barque-test/postgres:1"
-TRAEFIK = "barque-test/traefik:3.7.1"
 DATABASE = """[ -s /data/rows/PG_VERSION ] || initdb --pgdata /data/rows --auth trust --no-locale
 exec postgres -D /data/rows -c jit=off -c unix_socket_directories=/tmp"""
 PSQL = "psql -h 127.0.0.1 -U postgres -XAtq"
@@ -25,17 +21,6 @@ PAGES = f"""busybox mkdir /tmp/cgi-bin; cat >/tmp/cgi-bin/rows <<END
 echo; {PSQL} -c 'SELECT count(*), sum(number) FROM rows'
 END
 busybox chmod +x /tmp/cgi-bin/rows; exec busybox httpd -f -p 8080 -h /tmp"""
-
-
-def with_images(machines: list[Machine], images: tuple[str, ...] = (POSTGRES, TRAEFIK)) -> list[Machine]:
-    """Machines reach no registry, so they get the images from the host's engine."""
-    host(root.CHECKOUT / "config/build/images.sh", "postgres", "traefik")
-    with tempfile.NamedTemporaryFile() as archive:
-        host("docker", "save", "-o", archive.name, *images)
-        on_each(
-            machines, lambda machine: machine.run("docker load", stdin=Path(archive.name).read_bytes(), timeout=600)
-        )
-    return machines
 
 
 def deploy(cluster: Cluster) -> None:

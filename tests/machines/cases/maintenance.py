@@ -4,15 +4,11 @@ import time
 
 from harness import shop
 from harness.cluster import Cluster
+from harness.host_images import TRAEFIK, with_images
 from harness.lab import Lab
 from harness.machine import Machine
 from harness.process import until
-from harness.shop import Request
-
-from .disaster import TRAEFIK, with_images
-
-# A connection that is open while its floating address moves to another node ends with one of these errors.
-RESETS = "ConnectionResetError", "RemoteDisconnected"
+from harness.shop import RESETS, Request
 
 
 def cluster_with_traefik(lab: Lab) -> Cluster:

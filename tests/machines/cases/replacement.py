@@ -14,10 +14,14 @@ from harness.traffic import assert_pods_reach_each_other
 
 def manual(page: str, heading: str) -> str:
     """The commands of all `sh` blocks in a section of the manual."""
+    return "".join(manual_blocks(page, heading))
+
+
+def manual_blocks(page: str, heading: str) -> list[str]:
     section = (root.CHECKOUT / "docs" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
     blocks = re.findall(r"(?ms)^ *```sh\n(.*?)^ *```$", section)
     assert blocks, f"{page}: no commands in {heading}"
-    return "".join(textwrap.dedent(block) for block in blocks)
+    return [textwrap.dedent(block) for block in blocks]
 
 
 def with_database(master: Machine, node: Machine) -> Cluster:

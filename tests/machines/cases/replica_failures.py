@@ -8,12 +8,13 @@ from collections.abc import Iterator
 
 from harness import manifests
 from harness.cluster import Cluster
+from harness.host_images import POSTGRES, with_images
 from harness.lab import REPLICAS, Lab
 from harness.machine import Machine
 from harness.process import until
 from harness.replicas import PATIENCE, VOLUMES, Claim, Writer, received_kib
 
-from .disaster import DATABASE, POSTGRES, PSQL, with_images
+from .disaster import DATABASE, PSQL
 
 # Each happens to the primary and to the secondary. A cut link is that between the replicas.
 FAULTS = ["power cut"] * 2 + ["pause"] * 5 + ["unplugged"] * 3 + ["cut link"] * 5
@@ -76,8 +77,13 @@ def write_through_faults(lab: Lab, faults: list[tuple[str, str]]) -> None:
     )
 
 
-def test_postgresql_keeps_every_row_when_its_machine_loses_power(lab: Lab) -> None:
-    cluster = lab.replicas()
+def query(cluster: Cluster, text: str) -> str:
+    """Repeats a statement until the database of `start_database` has answered."""
+    return until(text, lambda: cluster.exec("db-0", f"{PSQL} -c '{text}'"), timeout=600, every=5).stdout.strip()
+
+
+def start_database(cluster: Cluster) -> Claim:
+    """Starts PostgreSQL on a replicated volume, with the empty table `rows`."""
     with_images(cluster.nodes, (POSTGRES,))
     pod = manifests.pod(
         "db", DATABASE, container={"image": POSTGRES, "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
@@ -88,12 +94,13 @@ def test_postgresql_keeps_every_row_when_its_machine_loses_power(lab: Lab) -> No
         "volumeClaimTemplates": [manifests.claim("data", "128Mi", storageClassName="replicated")],
     }
     cluster.apply({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec})
-    claim = Claim(cluster, "data-db-0")
+    query(cluster, "CREATE TABLE IF NOT EXISTS rows (number int)")
+    return Claim(cluster, "data-db-0")
 
-    def query(text: str) -> str:
-        return until(text, lambda: cluster.exec("db-0", f"{PSQL} -c '{text}'"), timeout=600, every=5).stdout.strip()
 
-    query("CREATE TABLE IF NOT EXISTS rows (number int)")
+def test_postgresql_keeps_every_row_when_its_machine_loses_power(lab: Lab) -> None:
+    cluster = lab.replicas()
+    claim = start_database(cluster)
     primary, secondary = claim.await_health()
     assert "One current copy is left" in cluster.admin.out(f"barque plan --lose {primary.name} || true")
     inserts = "".join(f"INSERT INTO rows VALUES ({number});\n" for number in range(1, 501))
@@ -106,7 +113,7 @@ def test_postgresql_keeps_every_row_when_its_machine_loses_power(lab: Lab) -> No
             timeout=PATIENCE,
             every=2,
         )
-        assert query("SELECT count(*), sum(number) FROM rows") == "500|125250"
+        assert query(cluster, "SELECT count(*), sum(number) FROM rows") == "500|125250"
         lab.measure("from a power cut to PostgreSQL's answer on the other machine", time.monotonic() - started)
     assert claim.await_health() == [secondary, primary]
 

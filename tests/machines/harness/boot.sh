@@ -17,6 +17,9 @@ mount -t proc proc proc
 mount --bind proc/sys proc/sys
 mount --bind proc/sys/net proc/sys/net
 mount -o remount,bind,ro proc/sys
+# The kernel's boot ID would survive a reboot of the machine.
+cat proc/sys/kernel/random/uuid >"$directory/boot-id"
+mount --bind -o ro "$directory/boot-id" proc/sys/kernel/random/boot_id
 mount -t sysfs -o ro sysfs sys
 mount -t tmpfs -o mode=755 tmpfs run
 

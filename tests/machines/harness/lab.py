@@ -7,10 +7,13 @@ from pathlib import Path
 
 from . import second_network, wireguard
 from .cluster import Cluster, join_command
+from .fleet import Fleet
 from .machine import Machine
+from .operations import Operations
 from .process import until
+from .releases import Releases
 from .runner import Measurement
-from .site import Site, on_each
+from .site import FLEET, Site, on_each
 
 TRIO = "m1", "m2", "m3"
 PAIR = "m4", "guest"
@@ -29,10 +32,12 @@ class Lab:
     def __init__(self, site: Site, package: Path, keep: bool) -> None:
         self.site = site
         self.package = package
+        self.releases = Releases(package)
         self.measurements: list[Measurement] = []
         self._keep = keep
         self._clusters: dict[tuple[str, ...], Cluster] = {}
         self._used: list[Cluster] = []
+        self._operations: list[Operations] = []
 
     def cluster(self) -> Cluster:
         """The shared cluster: m1 to m3, each a master and a node. A case must leave it whole, or call `retire`."""
@@ -62,6 +67,34 @@ class Lab:
         """A new shared cluster for DRBD, formed with another package. The case must upgrade it, or call `retire`."""
         self.retire(REPLICAS)
         return self._shared(REPLICAS, self._form_replicas, package)
+
+    def fleet(self, nodes: int = 0) -> Fleet:
+        """The shared cluster for reboots and upgrades: three masters, which are nodes too, and at least `nodes` more.
+
+        A case may leave it on any release. Otherwise it must leave it whole, or call `retire(FLEET)`.
+        """
+        fleet = self._clusters.get(FLEET)
+        if not isinstance(fleet, Fleet):
+            fleet = self.fleet_from(self.package, nodes)
+        while len(fleet.workers) < nodes:
+            fleet.add_node(self.releases.deb(fleet.release()))
+        self._use(fleet)
+        return fleet
+
+    def fleet_from(self, package: Path, nodes: int = 0) -> Fleet:
+        """A new shared cluster like `fleet`, formed with another package. The case must upgrade it."""
+        self._make_room()
+        self.retire(FLEET)
+        fleet = Fleet.form(self.site, package, nodes)
+        self._clusters[FLEET] = fleet
+        self._use(fleet)
+        return fleet
+
+    def operations(self, cluster: Cluster) -> Operations:
+        """The reboots and upgrades of a cluster. If the case fails, their status is printed."""
+        operations = Operations(cluster)
+        self._operations.append(operations)
+        return operations
 
     def install(self, machine: Machine, package: Path) -> None:
         """Installs a package unless the machine has it, and restarts what was running."""
@@ -94,13 +127,15 @@ class Lab:
 
     def save_logs(self, directory: Path) -> list[str]:
         (directory / "cluster.txt").write_text("".join(cluster.describe() for cluster in self._used))
-        return self.site.save_logs(directory)
+        return [*self.site.save_logs(directory), *(operations.describe() for operations in self._operations)]
 
     def close(self) -> None:
+        self.releases.remove()
         if not self._keep:
             self.site.remove()
 
     def begin_case(self) -> None:
+        self._operations = []
         self._discard(DISPOSABLE)
         second_network.disconnect(*self.site.machines())
 
@@ -110,6 +145,8 @@ class Lab:
             # Nobody knows what state the cluster is in. The guest is kept nevertheless: it takes minutes to replace.
             if not self._keep and self._clusters.get(TRIO) in used:
                 self.retire()
+            # An operation may still be running there. The machines go when the next cluster is formed.
+            self._clusters.pop(FLEET, None)
             return
         for cluster in used:
             cluster.kubectl(f"delete namespace {cluster.namespace} --wait=false")
@@ -121,10 +158,7 @@ class Lab:
 
     def _shared(self, names: tuple[str, ...], form: Callable[[Cluster], None], package: Path | None = None) -> Cluster:
         if names not in self._clusters:
-            if not self._keep:
-                # One at a time, or they would compete for the processors.
-                for other in TRIO, PAIR, GUESTS, REPLICAS:
-                    self.retire(other)
+            self._make_room()
             self.site.has_lean_guests = names == REPLICAS
             machines = self.site.boot(*names)
             masters = machines[:3] if names in (TRIO, REPLICAS) else machines[:1]
@@ -135,12 +169,22 @@ class Lab:
                 machines[0].write(FORMED, "")
             self._clusters[names] = cluster
         cluster = self._clusters[names]
+        self._use(cluster)
+        return cluster
+
+    def _make_room(self) -> None:
+        """Only one shared cluster runs at a time, or they would compete for the processors."""
+        if not self._keep:
+            for names in TRIO, PAIR, GUESTS, REPLICAS, FLEET:
+                self.retire(names)
+
+    def _use(self, cluster: Cluster) -> None:
+        """Gives the case a namespace in a shared cluster."""
         if cluster not in self._used:
             self._used.append(cluster)
             cluster.wait_healthy()
             cluster.namespace = f"case-{time.time_ns() // 10**6}"
             cluster.kubectl(f"create namespace {cluster.namespace}")
-        return cluster
 
     def _form_trio(self, cluster: Cluster) -> None:
         first, *others = cluster.masters

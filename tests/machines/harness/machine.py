@@ -56,6 +56,9 @@ class Machine(Shell):
         """Returns a property of a systemd unit."""
         return self.out(f"systemctl show -P {key} {name}")
 
+    def boot_id(self) -> str:
+        return self.out("cat /proc/sys/kernel/random/boot_id")
+
     def install(self, package: Path) -> Result:
         """Installs or upgrades the package as the manual says."""
         self.run("rm -f /tmp/barque_*.deb")
@@ -102,7 +105,7 @@ class Machine(Shell):
         self.network.ip("link", "set", self.port, "type", "bridge_slave", "isolated", "on" if is_isolated else "off")
 
     def shut_down(self, verb: str = "poweroff") -> None:
-        """With the verb `reboot`, too, the machine stays off until `power_on`."""
+        """With the verb `reboot`, too, the machine stays off until `power_on`, unless a `Firmware` watches it."""
         # The command may be killed by the shutdown that it has started.
         self.run(f"systemctl {verb}", check=False)
         until(f"{self.name} to shut down", lambda: not self.is_on(), timeout=300)

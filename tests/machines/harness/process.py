@@ -18,6 +18,10 @@ class Failure(Exception):
     """A command failed, or a condition did not become true in time."""
 
 
+class Skipped(Exception):
+    """The case cannot run with the files under test."""
+
+
 class Cancelled(Exception):
     """The run is cleaning up."""
 

@@ -21,8 +21,8 @@ PACKAGES = (
     "apparmor ca-certificates curl dbus dmsetup e2fsprogs iproute2 iputils-ping kmod needrestart nftables "
     "openssh-server procps sudo systemd systemd-sysv udev xfsprogs docker-cli docker.io kubectl "
     # What cases set up.
-    "busybox-static docker-registry drbd-utils firewalld network-manager nfs-kernel-server socat ufw wireguard-go "
-    "wireguard-tools "
+    "busybox-static docker-registry drbd-utils firewalld network-manager nfs-kernel-server rpm socat ufw "
+    "wireguard-go wireguard-tools "
     # The guest's kernel, and the emulator, which runs from this tree so that the host needs none.
     "initramfs-tools linux-image-amd64 qemu-system-x86 qemu-utils"
 ).split()

@@ -12,9 +12,9 @@ import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
-from .process import Failure, cancel_workers
+from .process import Failure, Skipped, cancel_workers
 
 STOP_SIGNALS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 
@@ -89,14 +89,18 @@ def run(cases: list[Case], lab: Lab, logs: Path) -> int:
     """Runs the cases, closes the lab, and returns the exit status."""
     start = time.monotonic()
     passed = 0
+    skipped = 0
     failed = []
     for number in STOP_SIGNALS:
         signal.signal(number, signal.default_int_handler)
     try:
         for index, case in enumerate(cases, 1):
             print(f"[{index:2}/{len(cases)}] {case.name} ... ", end="", flush=True)
-            if _run_case(lab, case, logs / case.name.replace("::", ".")):
+            outcome = _run_case(lab, case, logs / case.name.replace("::", "."))
+            if outcome == "passed":
                 passed += 1
+            elif outcome == "skipped":
+                skipped += 1
             else:
                 failed.append(case.name)
     except KeyboardInterrupt:
@@ -108,18 +112,23 @@ def run(cases: list[Case], lab: Lab, logs: Path) -> int:
         lab.close()
     _print_measurements(lab.measurements)
     print("".join(f"\nFailed: {name}" for name in failed))
-    not_run = len(cases) - passed - len(failed)
+    not_run = len(cases) - passed - skipped - len(failed)
     print(f"Took {time.monotonic() - start:.0f} s.")
-    print(f"{passed} passed, {len(failed)} failed" + (f", {not_run} not run" if not_run else ""))
-    return 0 if passed == len(cases) else 1
+    others = [f"{count} {what}" for count, what in ((skipped, "skipped"), (not_run, "not run")) if count]
+    print(", ".join([f"{passed} passed", f"{len(failed)} failed", *others]))
+    return 0 if passed + skipped == len(cases) else 1
 
 
-def _run_case(lab: Lab, case: Case, logs: Path) -> bool:
+def _run_case(lab: Lab, case: Case, logs: Path) -> Literal["passed", "skipped", "failed"]:
     start = time.monotonic()
     try:
         lab.begin_case()
         case.run(lab)
         lab.end_case(passed=True)
+    except Skipped as reason:
+        print(f"SKIPPED: {reason}", flush=True)
+        lab.end_case(passed=True)
+        return "skipped"
     except Exception as error:  # noqa: BLE001
         explanation = _explain(error, Path(inspect.getfile(case.run)).parent)
         print(f"FAILED ({time.monotonic() - start:.0f} s)\n{textwrap.indent(explanation, '    ')}", flush=True)
@@ -127,9 +136,9 @@ def _run_case(lab: Lab, case: Case, logs: Path) -> bool:
         excerpt = "\n".join([*lab.save_logs(logs), f"Logs: {logs}"])
         print(textwrap.indent(excerpt, "    "), flush=True)
         lab.end_case(passed=False)
-        return False
+        return "failed"
     print(f"ok ({time.monotonic() - start:.0f} s)", flush=True)
-    return True
+    return "passed"
 
 
 def _explain(error: Exception, cases: Path) -> str:

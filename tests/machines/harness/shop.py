@@ -21,6 +21,8 @@ from .process import until
 
 CLIENT = Path(__file__).with_name("shop_client.py")
 APPS = "web", "api"
+# A connection that is open while its floating address moves to another node ends with one of these errors.
+RESETS = "ConnectionResetError", "RemoteDisconnected"
 GOOD_RELEASE = f"sleep 5; echo good >/www/index.html; httpd -h /www; {manifests.IDLE}"
 # Its page counts the starts of the container, because /www outlives a crash.
 BAD_RELEASE = """trap exit TERM; sleep 5; echo >>/tmp/www/starts; echo bad $(wc -l </tmp/www/starts) >/www/index.html

@@ -16,6 +16,8 @@ from .process import Failure, host, join_workers
 
 T = TypeVar("T")
 SITES = root.CACHE / "sites"
+# The machines of `fleet.py`, which have 192.168.50.30…36.
+FLEET = "workstation", "master1", "master2", "master3", "node1", "node2", "node3"
 
 
 def on_each(machines: Iterable[Machine], action: Callable[[Machine], T]) -> list[T]:
@@ -43,6 +45,8 @@ class Site:
         """Returns a machine, whether it exists or not. `m0`…`m9` have 192.168.50.10…19, and guests follow."""
         if re.fullmatch(r"m[0-9]", name):
             return NamespaceMachine(self.network, name, 10 + int(name[1]), self.directory / name)
+        if name in FLEET:
+            return NamespaceMachine(self.network, name, 30 + FLEET.index(name), self.directory / name)
         if re.fullmatch(r"guest[12]?", name):
             guest = Guest(self.network, name, 20 + int(name[5:] or 0), self.directory / name)
             guest.is_lean = self.has_lean_guests
