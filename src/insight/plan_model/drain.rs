@@ -27,6 +27,18 @@ pub enum Effect {
     ReplacedFirst,
 }
 
+/// Why a replacement finds no other node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Hindrance {
+    /// No other node can use the pod's volume.
+    LocalVolume,
+    /// Another node lacks CPU, memory or space for the pod.
+    Capacity,
+    /// There is no other node, or the pod's selectors, affinities, tolerations or devices exclude all of them.
+    Constraints,
+}
+
 /// A workload with pods on the drained node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -38,6 +50,9 @@ pub struct DrainedWorkload {
     pub effect: Effect,
     /// Whether a replacement can start only once the node is uncordoned.
     pub waits_for_node: bool,
+    /// Why a replacement has no node at the end of the drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hindrance: Option<Hindrance>,
     /// A clause about its pod that explains the effect; may be empty.
     pub reason: String,
 }

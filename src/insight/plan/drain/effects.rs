@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use messages::replicas::AwaitsCopy;
 use objects::{Key, pod_phase};
 use placement::claims;
-use plan_model::{DrainedWorkload, Effect};
+use plan_model::{DrainedWorkload, Effect, Hindrance};
 use registry::moves::{can_move, mark_of};
 use rollout_model::{Failure, Moving, Obstacle};
 use state::{EventKind, State, Stored, Term};
@@ -74,6 +74,7 @@ impl<'a> Outcome<'a> {
                 pods: pods.len(),
                 effect,
                 waits_for_node: false,
+                hindrance: None,
                 reason: String::new(),
             };
             let takes_turns = effect == Effect::Evicted && course.was_refused;
@@ -154,14 +155,20 @@ impl<'a> Outcome<'a> {
             {
                 None => course.failed_move.unwrap_or_else(|| self.why_no_move(pod)),
                 Some(pending) => match self.claim_tied_to_node(pod) {
-                    Some(claim) if self.volumes_follow_pods() => format!("its claim {claim} is copied to another node"),
+                    Some(claim) if self.volumes_follow_pods() => {
+                        verdict.hindrance = Some(Hindrance::LocalVolume);
+                        format!("its claim {claim} is copied to another node")
+                    }
                     Some(claim) => {
+                        verdict.hindrance = Some(Hindrance::LocalVolume);
                         verdict.waits_for_node = true;
                         format!("its claim {claim} is on {}", self.node)
                     }
                     None => {
+                        let reason = why_unscheduled(pending);
+                        verdict.hindrance = Some(hindrance(&reason));
                         verdict.waits_for_node = true;
-                        why_unscheduled(pending)
+                        reason
                     }
                 },
             },
@@ -268,6 +275,17 @@ fn why_unscheduled(pod: &Stored) -> String {
     match summaries::of::<Basic>(pod).status.conditions.with("PodScheduled", "False") {
         Some(condition) => format!("it fits on no other node ({})", first_sentence(&condition.message)),
         None => "it fits on no other node".to_owned(),
+    }
+}
+
+/// Classifies the scheduler's reasons, which are those of Kubernetes. A missing device is a constraint, because freeing
+/// capacity does not help a node without that device.
+fn hindrance(reasons: &str) -> Hindrance {
+    let shortages = ["Insufficient cpu", "Insufficient memory", "Insufficient ephemeral-storage", "Too many pods"];
+    if shortages.iter().any(|shortage| reasons.contains(shortage)) {
+        Hindrance::Capacity
+    } else {
+        Hindrance::Constraints
     }
 }
 

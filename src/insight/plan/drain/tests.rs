@@ -122,6 +122,7 @@ fn workload_whose_pod_fits_nowhere_is_down_until_the_node_is_uncordoned() {
     let expected = "Will be down until a is uncordoned\n  \
                     - Deployment shop/web: it fits on no other node (0/2 nodes are available: 1 Insufficient cpu)\n";
     assert_eq!(drain.blocks(), [expected]);
+    assert_eq!(drain.workloads[0].hindrance, Some(plan_model::Hindrance::Capacity));
 }
 
 #[test]
