@@ -52,11 +52,15 @@ const API_COMMANDS: &[&str] = &[
     "keys show",
     "kubeconfig --update config",
     "logout",
+    "maintenance cancel",
+    "maintenance status",
     "master remove m1",
     "net check",
     "notify test",
     "plan --drain n1",
     "rebalance",
+    "reboot --all",
+    "reboot schedule",
     "restore --resume-cronjobs",
     "restore namespace/shop --without-data",
     "restore pvc/data --cancel",
@@ -66,6 +70,7 @@ const API_COMMANDS: &[&str] = &[
     "status",
     "token create --role node",
     "undelete deployment/web",
+    "upgrade apply --installed",
     "upgrade check",
     "user list",
     "volume list",
@@ -164,6 +169,44 @@ fn help_and_version_are_those_of_the_full_program() {
     for line in COMMON_COMMANDS.iter().chain(&["--help", "--version", "join --help"]) {
         assert_eq!(workstation.run(line), workstation.run_program(Path::new(BARQUE), line), "{line}");
     }
+}
+
+#[test]
+fn file_that_is_no_package_is_refused_before_a_cluster_is_asked() {
+    let workstation = Workstation::new();
+    std::fs::write(workstation.home.path().join("barque.deb"), "<html>Not found</html>").unwrap();
+    for name in ["barque.deb", "missing.deb"] {
+        let outcome = workstation.run(&format!("upgrade apply {name}"));
+        let beginning = format!("barque: cannot upgrade with {name}: ");
+        assert!(outcome.code == Some(1) && outcome.stderr.starts_with(&beginning), "{outcome:?}");
+    }
+}
+
+#[test]
+fn local_cluster_refuses_a_reboot_and_keeps_a_schedule() {
+    let cluster = Cluster::start(Path::new(BARQUE), Shape { masters: 1, nodes: 1, runtime: "sim" }).unwrap();
+    let workstation = Workstation::new();
+    std::fs::copy(cluster.kubeconfig(), workstation.home.path().join("config")).unwrap();
+    let json = |line: &str, code: i32| -> Value {
+        let outcome = workstation.run(&format!("{line} -o json"));
+        assert_eq!(outcome.code, Some(code), "{line}: {outcome:?}");
+        serde_json::from_str(&outcome.stdout).unwrap()
+    };
+
+    // A dry run, so that not even a defect can reboot the machine of this test.
+    let report = json("reboot --all --allow-downtime --dry-run", 3);
+    assert!(report["operation"].is_null() && report["preview"]["refusals"][0].is_string(), "{report}");
+    assert!(json("maintenance status", 0)["operation"].is_null());
+    let outcome = workstation.run("maintenance resume");
+    assert!(outcome.code == Some(1) && outcome.stderr.contains("no reboot or upgrade is under way"), "{outcome:?}");
+
+    // The window opens half a year from now, for the same reason.
+    let month: u32 = base::clock::now().strftime("%m").to_string().parse().unwrap();
+    let cron = format!("0\t3\t1\t{}\t*", (month + 5) % 12 + 1);
+    json(&format!("reboot schedule {cron} --for 3h"), 0);
+    assert_eq!(json("reboot schedule", 0)["schedule"]["windowSeconds"], 10_800);
+    assert_eq!(workstation.run("reboot schedule never --for 3h").code, Some(1));
+    assert!(json("reboot schedule --remove", 0)["schedule"].is_null());
 }
 
 #[test]

@@ -12,11 +12,12 @@ const MASTER_GROUPS: [&str; 3] = ["replication", "control", "insight"];
 /// The groups of which the client may use every crate.
 const CLIENT_GROUPS: [&str; 2] = ["base", "model"];
 /// The other crates that the client may use. They build for Windows and macOS.
-const CLIENT_CRATES: [&str; 12] = [
+const CLIENT_CRATES: [&str; 13] = [
     "identity",
     "egress",
     "client",
     "image_archive",
+    "package_archive",
     "state",
     "image_state",
     "explain",

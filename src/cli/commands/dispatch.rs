@@ -74,6 +74,8 @@ async fn run(command: Command, host: Host) -> Result<(), Error> {
         Command::Site { command } => Box::pin(admin::backup_store::withdrawal::run(command)).await,
         Command::Net(args) => admin::net::run(args).await,
         Command::Upgrade(args) => admin::upgrade::run(args).await,
+        Command::Reboot(args) => Box::pin(admin::maintenance::reboot::run(args)).await,
+        Command::Maintenance { command } => Box::pin(admin::maintenance::run(command)).await,
         Command::User { command } => Box::pin(user::run(command)).await,
         Command::Access(args) => Box::pin(access::list::run(args)).await,
         Command::Revoke(args) => Box::pin(access::revoke::run(args)).await,

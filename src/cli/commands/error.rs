@@ -6,8 +6,13 @@ use base::files::DiskError;
 
 /// Exit code of wrong usage, as in clap.
 const USAGE: u8 = 2;
-/// Exit code of `barque why` and `barque plan` with problems, so that scripts can tell them from a failure to ask.
+/// Exit code of `barque why` and `barque plan` with problems, and of a refused reboot or upgrade, so that scripts can tell
+/// them from a failure to ask.
 const PROBLEMS_FOUND: u8 = 3;
+/// Exit code of a reboot or an upgrade that waits for an administrator.
+const OPERATION_HALTED: u8 = 4;
+/// Exit code of a reboot or an upgrade that has ended without success.
+const OPERATION_ABANDONED: u8 = 5;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +111,15 @@ pub enum Error {
     /// An upgrade that cannot go on.
     #[error("{0}")]
     Upgrade(String),
+    /// A reboot or an upgrade that may not start.
+    #[error("{0}")]
+    OperationRefused(String),
+    /// A reboot or an upgrade that waits for `barque maintenance`.
+    #[error("{0}")]
+    OperationHalted(String),
+    /// A reboot or an upgrade that was taken back or cancelled.
+    #[error("{0}")]
+    OperationAbandoned(String),
     /// Starting with signals, tasks or telemetry.
     #[error(transparent)]
     Base(#[from] base::Error),
@@ -136,7 +150,9 @@ impl Error {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => USAGE,
-            Self::ProblemsFound => PROBLEMS_FOUND,
+            Self::ProblemsFound | Self::OperationRefused(_) => PROBLEMS_FOUND,
+            Self::OperationHalted(_) => OPERATION_HALTED,
+            Self::OperationAbandoned(_) => OPERATION_ABANDONED,
             Self::Machine { exit_code, .. } => *exit_code,
             _ => 1,
         }

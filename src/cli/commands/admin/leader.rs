@@ -18,11 +18,18 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// # Errors
 /// [`Error::Client`] with the refusal, or with the reason why no leader answered; [`Error::NoQuorum`]; [`Error::Failed`] if
 /// this machine is outside the leader's network.
-pub async fn ask(client: &Client, path: &'static str, body: &Value, deadline: Duration) -> Result<Value, Error> {
-    quorum::guard(client, retry(client, path, body, deadline)).await
+pub async fn ask(client: &Client, path: &str, body: &Value, deadline: Duration) -> Result<Value, Error> {
+    let request = Call::new(Method::POST, path).json(body).repeatable();
+    quorum::guard(client, retry(client, path, request, deadline)).await
 }
 
-async fn retry(client: &Client, path: &'static str, body: &Value, deadline: Duration) -> Result<Value, Error> {
+/// As [`ask`], but a request that may have reached the leader is not repeated.
+pub async fn ask_once(client: &Client, path: &str, body: &Value, deadline: Duration) -> Result<Value, Error> {
+    let request = Call::new(Method::POST, path).json(body);
+    quorum::guard(client, retry(client, path, request, deadline)).await
+}
+
+async fn retry(client: &Client, path: &str, request: Call, deadline: Duration) -> Result<Value, Error> {
     let end = Instant::now() + deadline;
     let mut rounds_outside = 0;
     loop {
@@ -45,7 +52,7 @@ async fn retry(client: &Client, path: &'static str, body: &Value, deadline: Dura
                 match send(quorum::probe()).await {
                     Err(error) if !refusal::lacks_permission(&error) => Err(error),
                     // Only the request itself shows whether the caller has the permission that matters.
-                    _ => send(Call::new(Method::POST, path).json(body).repeatable()).await,
+                    _ => send(request.clone()).await,
                 }
             }
             None => {

@@ -11,6 +11,7 @@ pub(crate) mod ingress;
 pub(crate) mod key_replacement;
 pub(crate) mod keys;
 pub(crate) mod leader;
+pub(crate) mod maintenance;
 pub mod net;
 pub(crate) mod notify;
 pub mod quorum;

@@ -72,6 +72,9 @@ pub enum KeysCommand {
     /// Create a new encryption key and re-encrypt all Secrets with it
     Rotate(AdministratorOptions),
     /// Replace the CA, token signing and Secret encryption keys after a compromise
+    ///
+    /// After --finish, a master that is down, or takes over 1.5 seconds to respond, refuses the old keys only once it
+    /// has caught up.
     Replace(KeysReplaceArgs),
 }
 

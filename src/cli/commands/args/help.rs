@@ -23,13 +23,11 @@ pub struct Group {
 }
 
 /// All visible top-level commands, in the order of the help.
-pub const GROUPS: [Group; 7] = [
+pub const GROUPS: [Group; 8] = [
     Group { heading: "Set up", commands: &["init", "join", "leave", "up", "down"] },
     Group { heading: "Diagnose", commands: &["status", "why", "plan", "history", "dashboard", "doctor", "net"] },
-    Group {
-        heading: "Configure and upgrade",
-        commands: &["image", "ingress", "api-address", "api-name", "notify", "upgrade", "drain", "rebalance"],
-    },
+    Group { heading: "Configure", commands: &["image", "ingress", "api-address", "api-name", "notify"] },
+    Group { heading: "Upgrade and reboot", commands: &["upgrade", "reboot", "maintenance", "drain", "rebalance"] },
     Group {
         heading: "Manage access",
         commands: &["user", "access", "revoke", "auth", "login", "logout", "kubeconfig", "token", "keys"],
@@ -119,7 +117,7 @@ fn wrap_argument(argument: Arg) -> Arg {
 }
 
 /// Breaks the lines of a text at spaces, so that they have at most `width` characters.
-fn wrap(text: &str, width: usize) -> String {
+pub(crate) fn wrap(text: &str, width: usize) -> String {
     let mut lines = Vec::new();
     for paragraph in text.lines() {
         let mut line = String::new();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::operations::UpgradeApplyArgs;
 use crate::flags::{self, AdministratorOptions};
 use crate::output::Output;
 
@@ -75,9 +76,32 @@ pub struct UpgradeArgs {
 /// `barque upgrade …`.
 #[derive(Debug, Subcommand)]
 pub enum UpgradeCommand {
+    /// Upgrade every machine, and take the release back if it fails
+    ///
+    /// Every machine first verifies and unpacks its package, and checks disk space, dependencies and its configuration.
+    /// The leader backs up the state. Then the machines run the release on trial: masters one at a time, then one node,
+    /// then up to a tenth of the nodes together. The first master must also lead for a minute. No container restarts.
+    ///
+    /// If one machine fails its trial, all return to the installed release. Once all have passed, each installs the
+    /// package, keeping its configuration files and respecting a hold. Nodes that are down are skipped and named: apply
+    /// the same packages again later.
+    ///
+    /// An upgrade has at most six packages, of 512 MiB each. They are uploaded to one master, which keeps them in
+    /// `packages` in its data directory, and removes unused ones after three hours.
+    ///
+    /// Only a full administrator may upgrade. The leader does the work, so closing this command stops nothing. It exits
+    /// with 3 if the upgrade cannot start, also with --dry-run; with 4 if it halts; and with 5 if it was taken back or
+    /// cancelled.
+    Apply(UpgradeApplyArgs),
     /// Show which machine to upgrade next and what blocks the upgrade; exits with 1 if it is blocked
+    ///
+    /// It also lists the stored NetworkPolicies that take effect with `finish`, and the nodes that will not enforce
+    /// them; pods that lack the handler of their RuntimeClass; and nodes without `portAddresses`.
     Check(AdministratorOptions),
     /// Enable this release's new features once all masters run it; downgrading is not possible afterwards
+    ///
+    /// It is refused until a rolling upgrade has ended. A master of an older release that joins meanwhile exits, and
+    /// must be removed.
     Finish(AdministratorOptions),
 }
 
@@ -112,11 +136,12 @@ pub struct LeaveArgs {
     /// Run the checks and list the steps, but change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Leave even though pods without a controller, local volumes, or the last copies of images are lost to the cluster
+    /// Leave even though pods without a controller, local volumes, last good replicas, or the last copies of images are
+    /// lost to the cluster
     #[arg(long, alias = "accept-loss")]
     pub accept_data_loss: bool,
     /// Leave even if the cluster is unreachable, this is its last master, or the drain times out; implies
-    /// --accept-data-loss
+    /// --accept-data-loss. Without a reachable cluster, only this machine is cleaned
     #[arg(long)]
     pub force: bool,
     /// Delete volumes, keys, backups and configuration instead of archiving them; after leaving, delete the archives

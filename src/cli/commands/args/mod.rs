@@ -16,6 +16,7 @@ mod master;
 mod network;
 mod node;
 mod notify;
+mod operations;
 mod program;
 mod setup;
 mod storage;
@@ -39,6 +40,9 @@ pub use self::network::{
 };
 pub use self::node::{GatewayArgs, NodeArgs};
 pub use self::notify::{NotifyCommand, NotifyEnableArgs};
+pub use self::operations::{
+    ControlArgs, MaintenanceCommand, RebootArgs, RebootCommand, ScheduleArgs, StartArgs, UpgradeApplyArgs,
+};
 pub use self::program::{CompletionArgs, ManArgs, VersionArgs};
 pub use self::setup::{InitArgs, JoinArgs, MachineArgs, Roles};
 pub use self::storage::{
@@ -73,6 +77,9 @@ pub enum Command {
     /// The machine is named after its host name. If that name is taken, the address is appended, as in
     /// `debian-10-0-0-2`. Machines with the same host name that join simultaneously need the same token, or each its
     /// own --name.
+    ///
+    /// A master that has never received the log cannot change its address: empty its data directory, and join it again.
+    /// A node without `node.json` uses up another cluster's token before it refuses to join.
     Join(JoinArgs),
     /// Start a local cluster, or restart its stopped processes
     ///
@@ -98,6 +105,10 @@ pub enum Command {
     /// It refuses if a running service's file in `/etc/barque` does not lead to its data: correct the file, or remove
     /// the member by hand. On a node-only machine, it cannot delete a Node with an administrator's taints or
     /// `kubernetes.io` labels, and prints the command instead.
+    ///
+    /// For ten minutes after a clone has taken over a node, it needs --force there, and cleans only this machine. After
+    /// moving a disk, wait instead. On a clone whose master still runs, as in its first seconds, it may remove the
+    /// original.
     Leave(LeaveArgs),
     /// Empty a node for maintenance, starting replacements first
     ///
@@ -106,6 +117,13 @@ pub enum Command {
     /// Show the leader, masters, nodes and current problems
     ///
     /// Works without a quorum.
+    ///
+    /// With a backup store, and in a local cluster, missing backup files and unsaved keys are not reported. A store on
+    /// a master's own disk still gives `no-backup-copy`. In a local cluster, `single-master` is info; only --dir
+    /// recognizes one.
+    ///
+    /// A node with an expired certificate appears only as not Ready. The command cannot tell whether exported keys or
+    /// backup copies still exist.
     Status(StatusArgs),
     /// Name the root cause of a problem, or list all problems
     ///
@@ -133,6 +151,8 @@ pub enum Command {
     /// to the newest; the others remain as older lines. The page holds 3,000 lines, and shows and searches the first 16
     /// KiB of each. Colors are reduced to nine legible hues. Other escape sequences are removed, and all of them from
     /// quotes in findings, events and backups' failures.
+    ///
+    /// A master that takes over 300 ms to answer, while another is faster, is shown as unreachable.
     Dashboard(DashboardArgs),
     /// Check this machine and its connections to the cluster
     ///
@@ -161,24 +181,51 @@ pub enum Command {
     /// refreshes ConfigMaps, Secrets and tokens. One process starts 64 pods and sends 128 requests at a time, and its
     /// events lag; for more load, run several. Certificates are not renewed, so restart the process after
     /// `barque keys replace`.
+    ///
+    /// To simulate a failure, run more nodes in a second process, as with `--nodes 50 --prefix doomed`, and kill it
+    /// with SIGKILL. The cluster treats them as dead machines. If they are more than 55% of all nodes, evictions pause
+    /// on real nodes too. A new process with the same prefix adopts them once they are NotReady. To remove them
+    /// instead, run `kubectl delete nodes -l barque.io/hollow=doomed`.
     Hollow(HollowArgs),
     /// Manage join tokens
     Token(TokenArgs),
     /// List, rotate and replace the cluster's keys
+    ///
+    /// The keys that sign service account tokens are in an encrypted Secret in `kube-system`. Deleting it invalidates
+    /// every service account token.
     Keys(KeysArgs),
     /// Set, show or remove the floating IP address of the API
     ///
     /// At that address, the API survives the loss of any master.
+    ///
+    /// A leader that cannot announce the address, as with a link that is down, hands over to a healthy master that can.
+    /// If there is none, or another host answers for the address, `barque status` reports `api-address-down`. A link
+    /// that is up but carries nothing, as in a wrong VLAN, is not detected.
     ApiAddress {
         #[command(subcommand)]
         command: ApiAddressCommand,
     },
     /// Add, list or remove public DNS names and addresses of the API
+    ///
+    /// For a single kubeconfig, `barque kubeconfig --servers HOST:PORT` is enough: it sets `tls-server-name` if the
+    /// certificates may lack the host.
+    ///
+    /// Behind NAT, `barque status` checks only the masters that it reaches. `master remove`, `keys replace` and changes
+    /// of the floating address must reach the leader, and `upgrade` every master; otherwise run them on a master.
+    ///
+    /// A proxy that routes by TLS server name must also accept `kubernetes`, which the kubeconfigs of logins send.
     ApiName {
         #[command(subcommand)]
         command: ApiNameCommand,
     },
     /// Send problems to a chat room, and a heartbeat to a monitor
+    ///
+    /// So that no name becomes a link or a mention, messages write `example[.]com` and `[at]`. Undo that in commands
+    /// that you copy.
+    ///
+    /// The leader sends at most one message a minute. A finding has ended after a minute's absence, or ten if it had
+    /// come back within half an hour. A request fails after ten seconds or without a 2xx status. `Retry-After` counts
+    /// up to an hour.
     Notify {
         #[command(subcommand)]
         command: NotifyCommand,
@@ -241,6 +288,15 @@ pub enum Command {
     ///
     /// With --from, a directory store must be mounted on every master. Repeat the command if the other cluster prunes
     /// the backup.
+    ///
+    /// The restore of a namespace, and `barque undelete`, adapt to changes in the cluster. A Service gets a new port or
+    /// cluster IP if an allocated node port is taken, or a port or cluster IP is out of range. If one that you chose is
+    /// taken, the Service fails until you free it. If a CRD no longer serves an object's version, the object gets a
+    /// served one, unless that lacks a field or needs a conversion webhook.
+    ///
+    /// If a webhook does not answer, its objects are retried for 90 s after the workloads; a claim stops the command.
+    /// The dependents of a cluster-wide owner that is gone return without it. If the namespace was recreated, the
+    /// command says so, names its missing labels, and restores the settings of an untouched `default` ServiceAccount.
     Restore(RestoreArgs),
     /// Resume a cluster that has withdrawn for its restored copy
     Site {
@@ -261,8 +317,44 @@ pub enum Command {
     /// its pods until ten minutes after its last node joins: for an hour if nodes are missing, and for 12 hours while
     /// Deployments are unready.
     Rebalance(RebalanceArgs),
-    /// Check and finish a rolling upgrade
+    /// Apply, check and finish a rolling upgrade
     Upgrade(UpgradeArgs),
+    /// Reboot machines in turn, moving their pods first
+    ///
+    /// Each machine is cordoned, drained, rebooted and uncordoned. Masters go one at a time; then one node, then up to
+    /// a tenth of the nodes together. Nodes that are down are skipped and named. A cordon that you have set stays.
+    /// Rebalancing follows.
+    ///
+    /// A machine stops only while the other masters are current, no restore or key replacement runs, and evictions are
+    /// not paused. Its replicated volumes must be in sync, none of its volumes may be moving, and its pods must fit
+    /// elsewhere. Unavoidable outages are those of the API with one or two masters, of pods without a controller or
+    /// with local volumes, and of workloads whose only pod cannot move.
+    ///
+    /// The leader does the work, so closing this command stops nothing. While a node reboots, its replicas are rebuilt
+    /// elsewhere only after 30 minutes. The machines of `barque up` are never rebooted.
+    ///
+    /// Exits with 3 if the reboot cannot start, also with --dry-run; with 4 if it halts; and with 5 if it is cancelled.
+    Reboot(RebootArgs),
+    /// Show, resume or cancel a rolling reboot or upgrade
+    ///
+    /// A cluster has one operation at a time. A halted operation completes the steps that have begun, and stops no
+    /// further machine. An upgrade cannot be cancelled once its installation has begun: resume it, and then apply the
+    /// previous package.
+    ///
+    /// An operation halts if a machine may not stop for 15 minutes, is not drained in 15, does not boot in 20, or if
+    /// its volumes and workloads do not recover in 30. Staging and installing a package may take 15 minutes each, the
+    /// backup 10, and a return 6. A trial that takes over 5 minutes fails, and all machines return. `skip` returns a
+    /// machine that is on trial first.
+    ///
+    /// While an operation advances, masters cannot join or be removed, and `barque keys replace` is refused. During an
+    /// upgrade, so is the restore of a volume. A rebuild or restore of the cluster ends the operation.
+    ///
+    /// A command that follows the operation exits with 4 if it halts, and with 5 if it was taken back or cancelled.
+    /// `cancel` itself then exits with 0.
+    Maintenance {
+        #[command(subcommand)]
+        command: MaintenanceCommand,
+    },
     /// Add, renew, remove and list users
     User {
         #[command(subcommand)]

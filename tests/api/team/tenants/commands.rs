@@ -19,6 +19,7 @@ enum Expected {
 const STATUS: Expected = Denied("cannot get path \"/barque/v1/status\"");
 const STORE: Expected = Denied("path \"/barque/v1/backup-store\"");
 const NOTIFICATIONS: Expected = Denied("path \"/barque/v1/notifications\"");
+const MAINTENANCE: Expected = Denied("path \"/barque/v1/");
 const NODES: Expected = Denied("resource \"nodes\"");
 const AUTHENTICATION: Expected = Denied("path \"/barque/v1/authentication\"");
 const FORBIDDEN: Expected = Denied("is forbidden: User");
@@ -47,6 +48,11 @@ const DIFFERENT: &[(&str, Expected, Expected)] = &[
     ("notify status", STATUS, NOTIFICATIONS),
     ("notify disable", STATUS, NOTIFICATIONS),
     ("upgrade check", STATUS, NODES),
+    ("reboot schedule", MAINTENANCE, Prints("No reboots are scheduled")),
+    ("maintenance status", MAINTENANCE, Prints("No reboot or upgrade has run")),
+    ("maintenance resume", MAINTENANCE, Prints("no reboot or upgrade is under way")),
+    ("maintenance skip node-1", MAINTENANCE, Prints("no reboot or upgrade is under way")),
+    ("maintenance cancel", MAINTENANCE, Prints("no reboot or upgrade is under way")),
     ("kubeconfig --update .kube/config", STATUS, Prints("is unchanged: all of its servers")),
     ("dashboard link", Prints("a link needs"), Prints("has no URL")),
 ];
@@ -104,6 +110,9 @@ const ALIKE: &[(&str, Expected)] = &[
     ("rebalance --dry-run", Denied("path \"/barque/v1/rebalancing\"")),
     ("rebalance enable", Denied("path \"/barque/v1/rebalancing\"")),
     ("upgrade finish", FORBIDDEN),
+    ("upgrade apply --installed --dry-run", Denied("forbidden: User")),
+    ("reboot --all --dry-run", MAINTENANCE),
+    ("reboot schedule --remove", MAINTENANCE),
     ("kubeconfig --user eve --role view -n shop", FORBIDDEN),
     ("kubeconfig --user eve --revoke", FORBIDDEN),
     ("user add eve --role view -n shop", FORBIDDEN),

@@ -33,6 +33,12 @@ pub enum StoreCommand {
     /// Cancel the backup, drill or prune of a claim or the state; the next scheduled one runs as usual
     Cancel(CancelArgs),
     /// Print the stored output of a claim's dump command
+    ///
+    /// A dump fails if any program of a pipe fails, but in three cases only the pipe's last program counts. First, the
+    /// line is more than one pipe, and either a pipe has `yes`, `head` or `grep -q`, or the container has neither bash
+    /// nor a `/bin/sh` with `pipefail`. Second, a pipe is a condition: after `if`, `while`, `until` or `!`, or before
+    /// `||`. Third, the pipe is passed to another shell, as in `su -c`, or is in a Velero annotation: add `set -o
+    /// pipefail` there.
     Dump(DumpArgs),
 }
 

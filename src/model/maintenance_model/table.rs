@@ -1,0 +1,140 @@
+//! What the terminal and the dashboard both show of an operation: its sentences, and the choice of rows.
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::api::{Kind, MachineStatus, OperationStatus, State, Status};
+
+/// The steps in which a machine only waits for other machines.
+const IDLE_STEPS: [&str; 2] = ["waiting", "passed"];
+
+/// The rows of a table of limited length.
+#[derive(Debug)]
+pub struct Rows<'a> {
+    /// All machines if they fit, and otherwise the active ones.
+    pub shown: Vec<&'a MachineStatus>,
+    /// How many machines are at each step; `None` if all are shown.
+    pub totals: Option<String>,
+}
+
+impl<'a> Rows<'a> {
+    /// Chooses at most `rows_max` machines.
+    pub fn of(operation: &'a OperationStatus, rows_max: usize) -> Self {
+        let machines = &operation.machines;
+        if machines.len() <= rows_max {
+            return Self { shown: machines.iter().collect(), totals: None };
+        }
+        // Machines that say what they wait for come first: they hold up the operation.
+        let active = || machines.iter().filter(|machine| is_active(machine));
+        let with_note = active().filter(|machine| machine.note.is_some());
+        let without_note = active().filter(|machine| machine.note.is_none());
+        Self { shown: with_note.chain(without_note).take(rows_max).collect(), totals: Some(totals(machines)) }
+    }
+}
+
+fn totals(machines: &[MachineStatus]) -> String {
+    let mut counts: Vec<(&str, usize)> = Vec::new();
+    for machine in machines {
+        match counts.iter_mut().find(|(step, _)| *step == machine.step) {
+            Some((_, count)) => *count += 1,
+            None => counts.push((&machine.step, 1)),
+        }
+    }
+    let counts: Vec<String> = counts.iter().map(|(step, count)| format!("{count} {step}")).collect();
+    format!("{} machines: {}", machines.len(), counts.join(", "))
+}
+
+/// Whether the operation works on a machine, or is held up by it.
+pub fn is_active(machine: &MachineStatus) -> bool {
+    !machine.is_finished && (machine.note.is_some() || !IDLE_STEPS.contains(&machine.step.as_str()))
+}
+
+/// What runs on a machine.
+pub fn role(machine: &MachineStatus) -> &'static str {
+    match (machine.is_master, &machine.node) {
+        (true, Some(_)) => "master+node",
+        (true, None) => "master",
+        (false, _) => "node",
+    }
+}
+
+/// How long an active machine has been at its step. The viewer's clock may be behind the leader's.
+pub fn step_seconds(machine: &MachineStatus, now: Timestamp) -> Option<i64> {
+    if !is_active(machine) {
+        return None;
+    }
+    Some(now.duration_since(machine.since?).as_secs().max(0))
+}
+
+/// The word for an operation of this kind.
+pub fn noun(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Reboot => "reboot",
+        Kind::Upgrade => "upgrade",
+    }
+}
+
+/// The state of an operation in a sentence, with its reason.
+pub fn headline(operation: &OperationStatus) -> String {
+    let target = operation.release.as_ref().map(|release| format!(" to {release}")).unwrap_or_default();
+    let state = match operation.state {
+        State::Running => "is running",
+        State::Returning => "is being taken back",
+        State::Halted => "has halted",
+        State::Succeeded => "has succeeded",
+        State::Returned => "has failed, and every machine runs its previous release",
+        State::Cancelled => "was cancelled",
+    };
+    let end = operation.reason.as_ref().map_or(".".to_owned(), |reason| format!(": {reason}"));
+    format!("The {}{target} {state}{end}", noun(operation.kind))
+}
+
+/// The schedule of reboots, its window and its problem.
+pub fn schedule_sentences(status: &Status, now: Timestamp) -> Vec<String> {
+    let Some(schedule) = &status.schedule else { return vec!["No reboots are scheduled.".to_owned()] };
+    let length = SignedDuration::from_secs(i64::try_from(schedule.window_seconds).unwrap_or(i64::MAX));
+    let zone = schedule.time_zone.as_deref().unwrap_or("UTC");
+    let mut sentences =
+        vec![format!("Machines that ask for a reboot get one at `{}` ({zone}), for {length:#}.", schedule.cron)];
+    if schedule.allow_downtime {
+        sentences.push("Unavoidable outages are accepted.".to_owned());
+    }
+    if let Some(opening) = status.window {
+        let words = if opening <= now { "The window has been open since" } else { "The next window opens at" };
+        sentences.push(format!("{words} {} UTC.", opening.strftime("%Y-%m-%d %H:%M")));
+    }
+    if let Some(problem) = &status.schedule_problem {
+        sentences.push(format!("The last window rebooted nothing: {problem}"));
+    }
+    sentences
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Schedule;
+
+    #[test]
+    fn machine_is_active_from_its_turn_until_it_is_finished() {
+        for (step, note, is_finished, expected) in [
+            ("waiting", None, false, false),
+            ("waiting", Some("m2 is behind"), false, true),
+            ("passed", None, false, false),
+            ("draining", None, false, true),
+            ("skipped", Some("it is down"), true, false),
+        ] {
+            let machine =
+                MachineStatus { step: step.into(), note: note.map(String::from), is_finished, ..Default::default() };
+            assert_eq!(is_active(&machine), expected, "{machine:?}");
+        }
+    }
+
+    #[test]
+    fn schedule_says_whether_its_window_is_open() {
+        let schedule = Schedule { cron: "0 3 * * sun".into(), window_seconds: 10_800, ..Schedule::default() };
+        let status = Status { schedule: Some(schedule), window: Some(Timestamp::constant(60, 0)), ..Status::default() };
+        let before = schedule_sentences(&status, Timestamp::UNIX_EPOCH);
+        assert!(before[0].ends_with("`0 3 * * sun` (UTC), for 3h."), "{before:?}");
+        assert_eq!(before[1], "The next window opens at 1970-01-01 00:01 UTC.");
+        assert!(schedule_sentences(&status, Timestamp::constant(61, 0))[1].starts_with("The window has been open"));
+    }
+}
