@@ -1,8 +1,8 @@
 //! The dashboard's HTML. Pure.
 //!
 //! A master renders a [`page`] for one caller, through an [`explain::Inspector`], so a page shows only what that caller may
-//! read. `barque dashboard` serves the [`asset`]s, adds what one master cannot know ([`raft`], [`logs`]), and performs the
-//! [`Action`]s with the caller's credential. maud escapes all text, and nothing is inline, so that the content security
+//! read. `barque dashboard` serves the [`asset`]s, adds what one master cannot know ([`raft`], [`logs`], [`maintenance`]), and
+//! performs the [`Action`]s with the caller's credential. maud escapes all text, and nothing is inline, so that the content security
 //! policy can forbid it.
 //!
 //! Tabs poll, and pause in proportion to their page's render time. That bounds a master's load whatever the rate of
@@ -17,6 +17,7 @@ pub mod editor;
 mod graph;
 mod list;
 pub mod logs;
+pub mod maintenance;
 mod pages;
 mod preview;
 pub mod raft;

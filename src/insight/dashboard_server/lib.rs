@@ -11,6 +11,7 @@ mod editor;
 mod error;
 mod gate;
 mod logs;
+mod maintenance;
 mod pages;
 mod previews;
 mod response;

@@ -1,4 +1,5 @@
 //! Gets a page from a master, and fills its slots with what no single master knows: the Raft group, and logs.
+//! It also adds the card of reboots and upgrades.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,9 +8,11 @@ use client::{Call, refusal};
 use dashboard::logs::LogSlot;
 use dashboard::raft::Group;
 use dashboard::{Page, Route};
+use maintenance_model::api::Status;
 use tokio::sync::Mutex;
 
 use crate::logs;
+use crate::maintenance::Maintenance;
 use crate::user::User;
 
 /// How long all tabs share one survey of the masters.
@@ -27,11 +30,12 @@ pub struct Pages {
     user: User,
     /// When the last survey ends, and its result or the masters' refusal.
     survey: Mutex<(Instant, Result<Arc<Group>, String>)>,
+    maintenance: Maintenance,
 }
 
 impl Pages {
     pub fn new(user: User) -> Self {
-        Self { user, survey: Mutex::new((Instant::now(), Err(String::new()))) }
+        Self { user, survey: Mutex::new((Instant::now(), Err(String::new()))), maintenance: Maintenance::default() }
     }
 
     async fn group(&self) -> Result<Arc<Group>, String> {
@@ -43,6 +47,15 @@ impl Pages {
             *survey = (Instant::now() + lifetime, group.map(Arc::new).map_err(|error| refusal::describe(&error)));
         }
         survey.1.clone()
+    }
+
+    /// Empty for a user who may not read the masters' status, and while no leader could confirm it.
+    async fn maintenance_status(&self) -> Arc<Status> {
+        if self.group().await.is_ok_and(|group| group.leader.is_some()) {
+            Box::pin(self.maintenance.status(&self.user.client)).await
+        } else {
+            Arc::default()
+        }
     }
 
     pub async fn badge(&self) -> String {
@@ -78,7 +91,12 @@ impl Pages {
         if route.page != Page::Overview && html.contains(&slot("tolerance")) {
             return dashboard::error("The master is too old for this page", "Upgrade all masters.");
         }
+        if route.page == Page::Nodes {
+            html += &dashboard::maintenance::card(&*self.maintenance_status().await, base::clock::now());
+        }
         if route.page == Page::Overview {
+            let card = dashboard::maintenance::current(&*self.maintenance_status().await, base::clock::now());
+            html = html.replacen(&slot("critical"), &(card + &slot("critical")), 1);
             let group = self.group().await;
             let parts = group.map(|group| [group.tolerance(), group.warnings(true), group.warnings(false)]);
             for (name, part) in ["tolerance", "critical", "warnings"].into_iter().zip(parts.unwrap_or_default()) {
