@@ -8,6 +8,16 @@
 //!
 //! With `--other` there are no rebuilds, restores, disk rollbacks or flipped bits. The faults of
 //! `Fault::needs_this_release` are skipped while a master runs the other release.
+//!
+//! To add a fault:
+//!
+//! 1. Add a variant to `Fault` and to `Fault::ALL`, and implement it. If it is slow or has a strict deadline, make
+//!    `Fault::is_quick` exclude it.
+//! 2. Check that the fault had its effect. If the history cannot show what the cluster must do, add a rule, as
+//!    `chaos/campaign/hung_disk.rs` does.
+//! 3. Add a `Flaw` that breaks the rule, and list it in `Flaw::ALL` and `prove`. A bug of a master goes into
+//!    `chaos/flawed/`; for a bug of a command, let the campaign omit or change a step.
+//! 4. Run the fault with `campaign --only NAME`, and the bug with `planted NAME`.
 
 use std::collections::BTreeMap;
 use std::fmt;

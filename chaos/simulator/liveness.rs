@@ -1,6 +1,15 @@
 //! Liveness, checked after the steps of a plan. First a random quorum is healed, and all other faults become permanent:
 //! healing everything at once would hide a leader that keeps others from working. Then everything is healed but the
 //! limits on bandwidth, and all masters must converge.
+//!
+//! In the first stage, each healed master must serve a write and a read within ten seconds (`quorum-does-not-serve`).
+//! In the second, all masters must converge within 20 seconds, and a damaged one must be repaired (`no-convergence`).
+//! Slow links and larger clusters get allowances. After the loss of a master whose state differed, both deadlines begin
+//! a minute later, when the dispute with it expires.
+//!
+//! Faults of the API address are not healed. In the end, a voter that can announce the address must lead, and no
+//! election may follow (`api-address-down`). If there is none, each master that does not know of its fault may be tried
+//! once (`handover-loop`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

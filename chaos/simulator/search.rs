@@ -1,4 +1,8 @@
 //! Runs many seeds, and reports the violations and the rare paths.
+//!
+//! A run is excused if its plan does something that Barque does not promise to survive. If the plan destroys the
+//! quorum, only safety is checked. The run ends early if a master votes before anyone could tell it of its rollback. It
+//! also ends if two states differ and a snapshot is sent or withheld, or no third master exists.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,13 @@
 #!/usr/bin/env python3
-"""Debian 13 machines to try things on by hand, as root. A set has a name; its machines are m0…m9 and guests."""
+"""Debian 13 machines to try things on by hand, as root. A set has a name; its machines are m0…m9 and guests.
+
+`run.py --keep` leaves the machines running, for the next run and for this script:
+
+    make build
+    tests/machines/run.py --keep mine --cases reboot ~/.cache/barque/bin/barque
+    tests/machines/machines.py exec mine m1 kubectl get nodes
+    tests/machines/machines.py down mine
+"""
 
 import argparse
 import os
@@ -15,7 +23,7 @@ from harness.site import SITES, Site, on_each
 
 
 def parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(description=__doc__)
+    top = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = top.add_subparsers(dest="command", required=True)
     commands.add_parser("list", help="list all sets and their machines")
 

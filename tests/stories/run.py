@@ -1,5 +1,11 @@
 #!/usr/bin/env python3
-"""Stages failures from public reports on a local cluster, grades what `barque why` says, and tries its fixes."""
+"""Stages failures from public reports on a local cluster, grades what `barque why` says, and tries its fixes.
+
+The first finding is graded "named" if it states the facts of the root cause, "missed" if it is absent or repeats the
+symptom, and otherwise "wrong". The test fails if fewer than 55 in 60 of a set are named, if one is wrong, or if one
+without a `known_miss` is missed. It also runs each offered fix, after which the object must recover and `why` must exit
+with 0.
+"""
 
 import argparse
 import collections

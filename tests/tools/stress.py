@@ -2,7 +2,8 @@
 """Runs the tests that a change added or touched many times, while every core is loaded.
 
 A test is touched when one of its lines changed, or a line of a test helper that it calls, directly or not. Calls are followed
-by name within a file, and between the files of one test program in tests/. A change of the code under test selects nothing.
+by name within a file, and between the files of one test program in tests/. A change of the code under test, of a
+constant or of chaos/ selects nothing. On `main`, the change is what is uncommitted, or else the last commit.
 """
 
 import argparse

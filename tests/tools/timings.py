@@ -2,6 +2,9 @@
 """Runs make targets one after the other until one fails, then prints the times of phases, features and the slowest tests.
 
 CPU time is that of the whole machine, so that it includes the Docker engine, containers and detached clusters.
+
+In a run's summary, a feature's "test time" is the sum of its tests' durations. Its "share of the run" divides each
+moment of wall time equally among the tests that ran then.
 """
 
 import argparse
