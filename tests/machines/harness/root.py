@@ -1,4 +1,8 @@
-"""The Debian 13 file tree that all test machines share. It is built once and never written to afterwards."""
+"""The Debian 13 file tree that all test machines share. It is built once and never written to afterwards.
+
+`mmdebstrap` builds it from the package list in this file. It is cached in ~/.cache/barque/machines (`BARQUE_MACHINES`),
+which you can delete when no machine exists.
+"""
 
 # ruff: noqa: SIM905
 

@@ -40,10 +40,11 @@ pub fn page() -> String {
     format!("{HEAD}{index}{sections}")
 }
 
-/// Adds the command and the visible ones below it, with their full names, unless they only group other commands.
+/// Adds the command and the visible ones below it, with their full names. A command that only groups others is left out,
+/// unless its long help says more than its summary.
 fn collect<'a>(command: &'a Command, parent_name: &str, found: &mut Vec<(String, &'a Command)>) {
     let name = format!("{parent_name} {}", command.get_name());
-    if !command.is_subcommand_required_set() {
+    if !command.is_subcommand_required_set() || command.get_long_about().is_some() {
         found.push((name.clone(), command));
     }
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
