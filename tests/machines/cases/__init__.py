@@ -27,6 +27,16 @@ GROUPS = [
     "images",
     "image_faults",
     "image_speed",
+    # On lab.fleet(), or on fresh machines in its place.
+    "fleet_refusals",
+    "fleet_reboots",
+    "fleet_bad_releases",
+    "fleet_upgrades",
+    "fleet_faults",
+    "fleet_guide",
+    "fleet_formats",
+    # The same, and only if they are named: each waits for a quarter of an hour or more.
+    "fleet_deadlines",
     # On lab.pair(), with the guest.
     "guest",
     "snapshots",
@@ -38,6 +48,7 @@ GROUPS = [
     # On lab.replicas(), and only if they are named: `make test-replicas`.
     "replica_upgrade",
     "replica_operations",
+    "replica_reboots",
     "replica_failures",
     "replica_disks",
     "replica_links",

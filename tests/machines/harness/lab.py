@@ -145,8 +145,9 @@ class Lab:
             # Nobody knows what state the cluster is in. The guest is kept nevertheless: it takes minutes to replace.
             if not self._keep and self._clusters.get(TRIO) in used:
                 self.retire()
-            # An operation may still be running there. The machines go when the next cluster is formed.
-            self._clusters.pop(FLEET, None)
+            # An operation may still be running in the fleet, so no later case gets it.
+            if self._clusters.pop(FLEET, None) and not self._keep:
+                self._discard(FLEET)
             return
         for cluster in used:
             cluster.kubectl(f"delete namespace {cluster.namespace} --wait=false")

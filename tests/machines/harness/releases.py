@@ -18,6 +18,8 @@ from .process import Skipped, host
 Fault = Literal["exit", "hang", "exit-as-leader", "exit-as-node", "diverge"]
 MARKER = b"barque-test-release "
 PROGRAM = "usr/bin/barque"
+ELF_MACHINE_OFFSET = 18
+ELF_MACHINE_ARM64 = (183).to_bytes(2, "little")
 
 
 def after(version: str) -> str:
@@ -69,6 +71,17 @@ class Releases:
         file = self._directory / f"{field}-{version}" / "barque_altered.deb"
         tree = self._tree(version)
         set_field(tree, field, value)
+        self._build_deb(tree, file)
+        return file
+
+    def arm64_deb(self, version: str) -> Path:
+        """A package that says, in its control file and its program's header, that it is for arm64. It cannot run."""
+        file = self._directory / "arm64" / f"barque_{version}_arm64.deb"
+        tree = self._tree(version)
+        set_field(tree, "Architecture", "arm64")
+        with open(tree / PROGRAM, "r+b") as program:
+            program.seek(ELF_MACHINE_OFFSET)
+            program.write(ELF_MACHINE_ARM64)
         self._build_deb(tree, file)
         return file
 

@@ -55,7 +55,9 @@ class Site:
             return BareGuest(self.network, name, 22 + int(name[4]), self.directory / name)
         if name == "arm64":
             return Arm64Guest(self.network, name, 25, self.directory / name)
-        raise Failure(f"invalid machine {name!r}: use m0 to m9, guest, guest1, guest2, bare1, bare2 or arm64")
+        raise Failure(
+            f"invalid machine {name!r}: use m0 to m9, guest, guest1, guest2, bare1, bare2, arm64 or one of {FLEET}"
+        )
 
     def machines(self) -> list[Machine]:
         return [self.machine(path.name) for path in sorted(self.directory.glob("*")) if path.is_dir()]

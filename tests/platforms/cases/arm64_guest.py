@@ -1,16 +1,22 @@
 """An emulated arm64 machine with pages of 16 KiB, as a node beside an x86-64 machine."""
 
+import contextlib
 import json
 
 from fixtures.emulation import enable_arm64
 from fixtures.lab import Lab
-from harness import manifests
+from harness import firmware, manifests
 from harness.cluster import Cluster
+from harness.installation import assert_on_release, running_containers
+from harness.operations import Exit, Operations
 from harness.process import until
+from harness.releases import Releases, after
 
 PAGE_BYTES = 16384
 MIB = 1 << 20
 GUEST = "arm64"
+# The guest boots in minutes.
+STUCK_SECONDS = 1200
 
 
 def test_package_is_installed_and_the_node_joins(lab: Lab) -> None:
@@ -97,6 +103,37 @@ def test_volume_is_backed_up_and_restored_on_both_architectures(lab: Lab) -> Non
     cluster.admin.run(f"barque restore {target} --as second-copy", timeout=900)
     cluster.start(manifests.pod_with_claim("second-copy", node=GUEST))
     assert cluster.exec("second-copy", describe).stdout == written
+
+
+def test_one_command_reboots_the_guest(lab: Lab) -> None:
+    cluster = lab.mixed_cluster()
+    operations = Operations(cluster)
+    operations.stuck_seconds = STUCK_SECONDS
+    with firmware.watching(cluster.nodes[1:]) as power:
+        operations.run(f"reboot {GUEST}")
+        assert power.rebooted() == [GUEST]
+
+
+def test_one_command_upgrades_both_architectures(lab: Lab) -> None:
+    with contextlib.ExitStack() as cleanup:
+        packages = []
+        for architecture in "amd64", "arm64":
+            releases = Releases(lab.release.deb(architecture))
+            cleanup.callback(releases.remove)
+            new = after(releases.version)
+            packages.append(releases.deb(new))
+        cluster = lab.mixed_cluster()
+        operations = Operations(cluster)
+        operations.stuck_seconds = STUCK_SECONDS
+        amd64, arm64 = operations.copy(*packages).split()
+
+    refusals = operations.run(f"upgrade apply {amd64} --allow-downtime", Exit.REFUSED)["preview"]["refusals"]
+    assert any(f"Machine {GUEST} " in text for text in refusals), refusals
+    cluster.start_web()
+    containers = running_containers(cluster.nodes)
+    operations.run(f"upgrade apply {amd64} {arm64} --allow-downtime")
+    assert_on_release(cluster.nodes, new)
+    assert containers <= running_containers(cluster.nodes), "containers have restarted"
 
 
 def container_state(cluster: Cluster, pod: str) -> manifests.Object:

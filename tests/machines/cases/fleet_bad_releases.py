@@ -1,0 +1,87 @@
+"""Releases that pass every check before their trial, and then fail. Each one must take itself back."""
+
+import time
+
+from harness import webhook
+from harness.fleet import Fleet
+from harness.installation import assert_on_release, service_starts
+from harness.lab import Lab
+from harness.load import undisturbed
+from harness.machine import Machine
+from harness.manifests import Object
+from harness.operations import Exit
+from harness.releases import Fault, after
+from harness.site import on_each
+
+RETURN_SECONDS_TARGET = 600
+
+
+def apply_bad_release(lab: Lab, fleet: Fleet, fault: Fault) -> tuple[Object, list[Machine]]:
+    """Returns the operation after it has returned, and the machines whose services have restarted."""
+    operations = lab.operations(fleet)
+    old = fleet.release()
+    package = operations.copy(lab.releases.deb(after(old), fault))
+    before = on_each(fleet.nodes, service_starts)
+    with webhook.enabled(fleet) as receiver:
+        with undisturbed(lab, fleet, fault):
+            start = time.monotonic()
+            operation: Object = operations.run(f"upgrade apply {package}", Exit.RETURNED)["status"]
+            seconds = time.monotonic() - start
+            lab.measure(f"{fault}: from the command until all machines are back", seconds, RETURN_SECONDS_TARGET)
+            assert operation["state"] == "returned" and operation["next"], operation
+            assert_on_release(fleet.nodes, old)
+            fleet.wait_healthy()
+        receiver.await_finding(operation["reason"][:40])
+    restarted = [machine for machine, starts in zip(fleet.nodes, before) if service_starts(machine) != starts]
+    return operation, restarted
+
+
+def assert_only_one_master_has_tried(fleet: Fleet, operation: Object, restarted: list[Machine]) -> None:
+    assert len(restarted) == 1 and restarted[0] in fleet.masters, [machine.name for machine in restarted]
+    assert restarted[0].name in operation["reason"], operation
+
+
+def assert_log_has_the_fault(operation: Object) -> None:
+    assert any("planted fault" in line for line in operation["log"]), operation
+
+
+def test_exits_at_its_start(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operation, restarted = apply_bad_release(lab, fleet, "exit")
+    assert_only_one_master_has_tried(fleet, operation, restarted)
+    assert_log_has_the_fault(operation)
+
+
+def test_exits_only_as_leader(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operation, restarted = apply_bad_release(lab, fleet, "exit-as-leader")
+    assert_only_one_master_has_tried(fleet, operation, restarted)
+    assert_log_has_the_fault(operation)
+
+
+def test_computes_another_state(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operation, restarted = apply_bad_release(lab, fleet, "diverge")
+    assert_only_one_master_has_tried(fleet, operation, restarted)
+    assert "state" in operation["reason"], operation
+
+
+def test_hangs(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operation, restarted = apply_bad_release(lab, fleet, "hang")
+    assert_only_one_master_has_tried(fleet, operation, restarted)
+    assert_log_has_the_fault(operation)
+
+
+def test_exits_only_on_a_node_after_all_masters_have_passed(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet(nodes=2)
+    operation, restarted = apply_bad_release(lab, fleet, "exit-as-node")
+    (tried,) = [machine for machine in restarted if machine not in fleet.masters]
+    assert restarted == [*fleet.masters, tried], [machine.name for machine in restarted]
+    assert tried.name in operation["reason"], operation
+    assert_log_has_the_fault(operation)
