@@ -150,8 +150,9 @@ def test_users_and_nodes_without_the_permission(lab: Lab) -> None:
     last = operations.current().get("id")
     with nothing_changes(fleet):
         operations.run(f"reboot {node.name} --dry-run --kubeconfig carol")
-        for command, user in (apply, "bob"), (apply, "carol"), (f"reboot {node.name}", "bob"):
-            assert_error(operations, f"{command} --kubeconfig {user}", user)
+        assert_error(operations, f"{apply} --kubeconfig carol", "administrator")
+        for command in apply, f"reboot {node.name}":
+            assert_error(operations, f"{command} --kubeconfig bob")
         for path in "reboot", "reboot/schedule", "reboot/control", "upgrade", "upgrade/control", "machine":
             result = node.run(f"echo '{{}}' | kubectl create --raw /barque/v1/maintenance/{path} -f -", check=False)
             assert "Forbidden" in result.stderr, (path, result)

@@ -61,5 +61,6 @@ def no_service_restarts(machines: list[Machine]) -> Iterator[None]:
 
 
 def running_containers(machines: list[Machine]) -> set[str]:
-    """The name and start time of each container."""
-    return {line for text in on_each(machines, lambda machine: machine.out(CONTAINERS)) for line in text.splitlines()}
+    """The name and start time of each container, except for the sandbox that an agent starts to check itself."""
+    lines = "\n".join(on_each(machines, lambda machine: machine.out(CONTAINERS))).splitlines()
+    return {line for line in lines if line and "self-check" not in line}
