@@ -16,22 +16,22 @@ groups:
     labels: {severity: critical, finding: no-quorum}
     annotations: {summary: "{{ $labels.job }} has no leader with a quorum: reads and writes fail. Run `barque status`."}
   - alert: BarqueNoFaultTolerance
-    expr: barque_raft_voters_reachable <= floor(barque_raft_voters / 2) + 1 and barque_raft_leader == 1
+    expr: barque_raft_voters_reachable <= floor(barque_raft_voters / 2) + 1 and barque_raft_leader == 1 unless on (job) barque_masters_down_as_planned == 1
     for: 5m
     labels: {severity: warning, finding: no-fault-tolerance}
     annotations: {summary: "{{ $labels.job }} loses its quorum if one more master fails. Run `barque status`."}
   - alert: BarqueMasterDown
-    expr: up{job=~"barque.*"} == 0
+    expr: up{job=~"barque.*"} == 0 unless on (job) barque_masters_down_as_planned == 1
     for: 5m
     labels: {severity: warning, finding: master-unreachable}
     annotations: {summary: "{{ $labels.instance }} cannot be scraped. `barque status` shows why."}
   - alert: BarqueMasterCutOff
-    expr: barque_raft_member_reachable == 0 and on (job, instance) barque_raft_leader == 1
+    expr: barque_raft_member_reachable == 0 and on (job, instance) barque_raft_leader == 1 unless on (job) barque_masters_down_as_planned == 1
     for: 5m
     labels: {severity: warning, finding: master-cut-off}
     annotations: {summary: "The leader cannot reach master {{ $labels.member }}. Run `barque status`."}
   - alert: BarqueMasterLags
-    expr: barque_raft_member_lag_seconds > 10 or barque_raft_member_lag_entries > 5000
+    expr: (barque_raft_member_lag_seconds > 10 or barque_raft_member_lag_entries > 5000) unless on (job) barque_masters_down_as_planned == 1
     for: 5m
     labels: {severity: warning, finding: master-lags}
     annotations: {summary: "Master {{ $labels.member }} is behind the leader. Check its disk and network."}
@@ -53,7 +53,7 @@ groups:
     expr: max by (job) (barque_raft_members_differing) > 0
     for: 1m
     labels: {severity: critical, finding: states-differ}
-    annotations: {summary: "The states of masters of {{ $labels.job }} differ, and no majority agrees. Run `barque status`."}
+    annotations: {summary: "The states of masters of {{ $labels.job }} differ, and none is being repaired. Run `barque status`."}
   - alert: BarqueMasterRepaired
     expr: barque_recent_repairs > 0
     labels: {severity: warning, finding: master-repaired}
@@ -87,6 +87,7 @@ groups:
     expr: >-
       min by (job) (barque_level_supported) > max by (job) (barque_level_cluster)
       and count by (job) (barque_level_supported) == count by (job) (barque_raft_has_leader)
+      unless on (job) barque_maintenance_running + barque_maintenance_halted > 0
     for: 1h
     labels: {severity: warning, finding: upgrade-unfinished}
     annotations: {summary: "All masters of {{ $labels.job }} support a higher level. Run `barque upgrade finish`."}
@@ -95,6 +96,22 @@ groups:
     for: 1m
     labels: {severity: critical, finding: split-cluster}
     annotations: {summary: "The masters of {{ $labels.job }} belong to different clusters or restores. Run `barque status`."}
+
+- name: barque-maintenance
+  rules:
+  - alert: BarqueMaintenanceHalted
+    expr: max by (job) (barque_maintenance_halted and barque_raft_has_leader == 1) == 1
+    labels: {severity: warning, finding: maintenance-halted}
+    annotations: {summary: "A reboot or upgrade of {{ $labels.job }} has halted. `barque maintenance status` shows why."}
+  - alert: BarqueUpgradeReturned
+    expr: max by (job) (barque_upgrade_returned and barque_raft_has_leader == 1) == 1
+    labels: {severity: warning, finding: upgrade-returned}
+    annotations: {summary: "An upgrade of {{ $labels.job }} has failed, and was taken back. `barque maintenance status` shows why."}
+  - alert: BarqueRebootScheduleBlocked
+    expr: max by (job) (barque_reboot_schedule_blocked and barque_raft_has_leader == 1) == 1
+    for: 10m
+    labels: {severity: warning, finding: reboot-schedule-blocked}
+    annotations: {summary: "The scheduled reboots of {{ $labels.job }} cannot start. `barque maintenance status` shows why."}
 
 - name: barque-storage
   rules:
@@ -221,7 +238,7 @@ groups:
     labels: {severity: critical, finding: volume-unavailable}
     annotations: {summary: "No usable copy of {{ $labels.persistentvolumeclaim }} is left. See `barque volume list`."}
   - alert: BarqueVolumeDegraded
-    expr: min by (job, namespace, persistentvolumeclaim) (barque_volume_current_copies) == 1
+    expr: min by (job, namespace, persistentvolumeclaim) (barque_volume_current_copies) == 1 unless on (job) barque_nodes_down_as_planned == 1
     for: 15m
     labels: {severity: warning, finding: volume-degraded}
     annotations: {summary: "Only one copy of {{ $labels.persistentvolumeclaim }} is current. See `barque volume list`."}
@@ -261,7 +278,7 @@ groups:
     labels: {severity: critical, finding: evictions-paused}
     annotations: {summary: "Most nodes of {{ $labels.job }} are unreachable, so evictions are paused. Check the network."}
   - alert: BarqueNodeNotReady
-    expr: max by (job) (barque_nodes_not_ready) > 0
+    expr: max by (job) (barque_nodes_not_ready) > 0 unless on (job) barque_nodes_down_as_planned == 1
     for: 5m
     labels: {severity: warning, finding: node-not-ready}
     annotations: {summary: "Nodes of {{ $labels.job }} are not Ready. `barque status` names them."}

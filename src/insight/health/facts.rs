@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use state::damage::Damage;
 
 use crate::capacity::{self, describe_capacity};
+use crate::maintenance::MaintenanceFacts;
 
 /// A member that has not answered for this long counts as unreachable; masters ping each other twice a second.
 const CONTACT_MS_MAX: u64 = 2_000;
@@ -84,6 +85,8 @@ pub struct Facts {
     pub notifications: Option<NotificationFacts>,
     /// The cluster's level, and the newest that this master supports.
     pub level: LevelFacts,
+    /// The rolling reboots and upgrades.
+    pub maintenance: MaintenanceFacts,
 }
 
 /// The notifications of a cluster, as one master sees them. No field has a part of a URL.
@@ -162,6 +165,8 @@ pub struct MemberFacts {
     pub last_contact_ms: Option<u64>,
     /// The address that it has announced, while the log has another one.
     pub moved_to: Option<String>,
+    /// Whether it has lost entries or a vote, and has not caught up yet.
+    pub rolled_back: bool,
     /// Whether its log contradicts that of the reporting master.
     pub diverged: bool,
     /// Peer address of a clone of it that was refused lately.

@@ -7,7 +7,9 @@ pub mod capacity;
 pub mod facts;
 pub mod finding;
 pub mod findings;
+pub mod maintenance;
 pub mod observation;
 #[cfg(any(test, feature = "testing"))]
 pub mod samples;
+pub mod stop_facts;
 pub mod survey;

@@ -56,6 +56,17 @@ fn hide_workloads(status: &mut Value, view: &Inspector<'_>) {
     if let Some(namespaces) = status.pointer_mut("/backup_store/still_running") {
         *namespaces = json!(Problems::default());
     }
+    // These texts can name pods, budgets and claims.
+    for path in ["/maintenance/operation/reason", "/maintenance/schedule_problem"] {
+        if let Some(reason) = status.pointer_mut(path)
+            && reason.is_string()
+        {
+            *reason = json!("An administrator can see the reason.");
+        }
+    }
+    if let Some(next) = status.pointer_mut("/maintenance/operation/next") {
+        *next = Value::Null;
+    }
     for node in status["nodes"].as_array_mut().into_iter().flatten() {
         if let Some(message) = node.get_mut("unknown_pods") {
             *message = json!("it runs pods that the cluster does not know");
@@ -85,6 +96,7 @@ mod tests {
             let mut status = json!({
                 "largest_consumer": {"resource": "pods", "namespace": "bank", "workload": job, "stopped": true},
                 "backup_store": {"still_running": {"count": 1, "names": ["bank"]}},
+                "maintenance": {"operation": {"reason": "pod bank/teller stays", "next": "Evict bank/teller."}},
                 "nodes": [{"name": "n1", "unknown_pods": "it runs bank/teller"}, {"name": "n2"}],
             });
             let reader = Reader(Box::new(move |wanted: Permission<'_>| own.is_empty() || wanted.namespace == own));

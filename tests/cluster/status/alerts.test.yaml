@@ -293,3 +293,42 @@ tests:
     eval_time: 65m
     exp_samples:
     - {labels: '{}', value: 4}
+- name: machines that an operation has stopped alert only once it has halted
+  input_series:
+  - {series: 'up{job="barque", instance="a"}', values: 1x30}
+  - {series: 'up{job="barque", instance="b"}', values: 0x30}
+  - {series: 'barque_raft_has_leader{job="barque", instance="a"}', values: 1x30}
+  - {series: 'barque_raft_leader{job="barque", instance="a"}', values: 1x30}
+  - {series: 'barque_raft_voters{job="barque", instance="a"}', values: 3x30}
+  - {series: 'barque_raft_voters_reachable{job="barque", instance="a"}', values: 2x30}
+  - {series: 'barque_raft_member_reachable{job="barque", instance="a", member="b"}', values: 0x30}
+  - {series: 'barque_raft_member_lag_seconds{job="barque", instance="a", member="b"}', values: 99x30}
+  - {series: 'barque_nodes_not_ready{job="barque", instance="a"}', values: 1x30}
+  - {series: 'barque_volume_current_copies{job="barque", instance="a"}', values: 1x30}
+  - {series: 'barque_masters_down_as_planned{job="barque", instance="a"}', values: 1x19 0x10}
+  - {series: 'barque_nodes_down_as_planned{job="barque", instance="a"}', values: 1x19 0x10}
+  - {series: 'barque_maintenance_halted{job="barque", instance="a"}', values: 0x19 1x10}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 19m
+    exp_samples: []
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 26m
+    exp_samples:
+    - {labels: '{alertname="BarqueMaintenanceHalted"}', value: 1}
+    - {labels: '{alertname="BarqueMasterCutOff"}', value: 1}
+    - {labels: '{alertname="BarqueMasterDown"}', value: 1}
+    - {labels: '{alertname="BarqueMasterLags"}', value: 1}
+    - {labels: '{alertname="BarqueNoFaultTolerance"}', value: 1}
+    - {labels: '{alertname="BarqueNodeNotReady"}', value: 1}
+- name: a returned upgrade and a blocked schedule alert
+  input_series:
+  - {series: 'barque_raft_has_leader{job="barque", instance="a"}', values: 1x10}
+  - {series: 'barque_upgrade_returned{job="barque", instance="a"}', values: 1x10}
+  - {series: 'barque_reboot_schedule_blocked{job="barque", instance="a"}', values: 1x10}
+  promql_expr_test:
+  - expr: group by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="BarqueRebootScheduleBlocked"}', value: 1}
+    - {labels: '{alertname="BarqueUpgradeReturned"}', value: 1}

@@ -119,21 +119,34 @@ fn next_step(seen: &Observation) -> String {
     }
 }
 
-/// A master that differs from a majority stops by itself, so a difference that lasts has none.
+/// A master that differs from a majority stops by itself, so a difference that lasts has none, or began between releases.
 fn differing(seen: &Observation) -> Option<Finding> {
     let pairs = seen.answering().flat_map(|(master, facts)| facts.members.iter().map(move |member| (master, member)));
-    let (master, other) =
-        pairs.filter(|(_, member)| member.state_differs).find(|(_, it)| seen.damage(it.id).is_none())?;
-    Some(Critical.finding(
-        "states-differ",
-        format!(
-            "The states of masters {} and {} differ, although they have applied the same log.",
-            master.name, other.name
+    let differing: Vec<_> =
+        pairs.filter(|(_, member)| member.state_differs && seen.damage(member.id).is_none()).collect();
+    let (master, other) = differing.first()?;
+    let message = format!(
+        "The states of masters {} and {} differ, although they have applied the same log.",
+        master.name, other.name
+    );
+    let across_releases = differing.iter().find(|(_, member)| member.differed_across_releases);
+    let remedy = match across_releases {
+        Some(_) if seen.cluster.advancing_operation().is_some() => {
+            "The upgrade takes its release back, and the wrong state is then repaired: see `barque maintenance status`."
+                .to_owned()
+        }
+        // A master forgets the difference when it changes its release.
+        Some((witness, _)) => format!(
+            "They began to differ while the masters ran different releases, and {} has kept its release since. Nothing is \
+             repaired while releases differ: return all masters to the previous one. If this stays, stop all, and run \
+             `barque master rebuild` on a master that never ran the new release.",
+            witness.name
         ),
-        format!(
+        None => format!(
             "The wrong one is repaired once a majority agrees: start the masters that are down with {}. If all run and \
              this stays, compare their objects, stop all, and run `barque master rebuild` on the one to keep.",
             seen.start_command()
         ),
-    ))
+    };
+    Some(Critical.finding("states-differ", message, remedy))
 }

@@ -10,6 +10,7 @@ mod certificates;
 mod damage;
 mod images;
 mod level;
+mod maintenance;
 mod masters;
 mod memory;
 mod nodes;
@@ -30,6 +31,7 @@ use objects::CompactSort;
 use super::finding::Finding;
 use super::observation::Observation;
 
+pub use maintenance::is_planned;
 pub use workloads::{IMAGE_AT_RISK, find_workloads};
 
 /// All findings about the cluster itself, the most urgent first.
@@ -50,6 +52,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
         volumes::find,
         images::find,
         notifications::find,
+        maintenance::find,
     ];
     let mut findings: Vec<Finding> = subjects.iter().flat_map(|subject| subject(seen)).collect();
     findings.compact_sort_by_key(|finding| Reverse(finding.severity));

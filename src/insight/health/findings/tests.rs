@@ -190,6 +190,12 @@ fn damaged_differing_and_repaired_masters_are_reported() {
     check(&two, &["master-damaged"; 2], &["once m1 has caught up, stop all and run `barque master rebuild`"]);
     check(&stopped("postponed"), &codes, &["barque master remove m3"]);
     check(&with(&[1], "members.1.state_differs", json!(true)), &["states-differ"], &["m1 and m2", "master rebuild"]);
+    let across_releases = observed(|views| {
+        set(views, &[1], "members.2.state_differs", &json!(true));
+        set(views, &[3], "members.0.state_differs", &json!(true));
+        set(views, &[3], "members.0.differed_across_releases", &json!(true));
+    });
+    check(&across_releases, &["states-differ"], &["m3 has kept its release", "never ran the new release"]);
     let repairs = json!([{"at": "2026-01-01T00:00:00.5Z", "reason": "a row is missing"}]);
     check(
         &with(&[2], "health.repairs", repairs),

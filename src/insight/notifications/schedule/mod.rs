@@ -17,7 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub use self::entry::{Entry, Event};
-use self::problem::{Problem, ROLLED_BACK, has_lasted};
+use self::problem::{Problem, ROLLED_BACK, SENT_AT_ONCE, has_lasted};
 
 /// For how long after its end a finding that comes back is a relapse.
 const RELAPSE_WITHIN: SignedDuration = SignedDuration::from_mins(30);
@@ -49,11 +49,16 @@ pub struct Look {
     pub lacks_workloads: bool,
     /// The names of the masters that have not answered. Their own findings are missing.
     pub silent_masters: BTreeSet<String>,
+    /// The findings that the planned stop of a machine explains. They neither begin nor end a problem.
+    pub planned: Vec<Finding>,
 }
 
 impl Look {
     /// Whether the problem could still exist although it is not among the findings.
     fn may_miss(&self, problem: &Problem) -> bool {
+        if self.planned.iter().any(|finding| finding.code == problem.code && finding.subject == problem.subject) {
+            return true;
+        }
         if problem.code.starts_with("workload-") {
             return self.is_blind || self.lacks_workloads;
         }
@@ -151,7 +156,7 @@ impl Ledger {
     }
 
     fn note_present(&mut self, key: String, finding: &Finding, now: Timestamp) {
-        let is_urgent = finding.severity == Severity::Critical || finding.code == ROLLED_BACK;
+        let is_urgent = finding.severity == Severity::Critical || SENT_AT_ONCE.contains(&finding.code);
         let limit = if is_urgent { PROBLEMS_MAX } else { WARNINGS_MAX };
         if self.problems.len() >= limit && !self.problems.contains_key(&key) {
             return;

@@ -21,6 +21,8 @@ const REMEMBERED_CHARS_MAX: usize = 200;
 
 pub const WORKLOAD_DOWN: &str = "workload-down";
 pub const ROLLED_BACK: &str = "workload-rolled-back";
+/// The warnings that report a decision of the cluster, and do not pass by themselves. They are sent at once.
+pub const SENT_AT_ONCE: [&str; 3] = [ROLLED_BACK, "upgrade-returned", "maintenance-halted"];
 
 /// A finding over time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,7 +144,9 @@ impl Problem {
         if self.delivered.is_some() {
             return false;
         }
-        self.attempted.is_some() || self.code == ROLLED_BACK || has_lasted(Some(self.since), WARNING_AFTER, now)
+        self.attempted.is_some()
+            || SENT_AT_ONCE.contains(&self.code.as_str())
+            || has_lasted(Some(self.since), WARNING_AFTER, now)
     }
 
     /// The entry that reports the end of the problem, if that is due.

@@ -59,6 +59,11 @@ fn each_severity_waits_its_time_and_the_end_is_sent_a_minute_later() {
         (finding(Info, "a", ""), vec![]),
         (finding(Critical, WORKLOAD_DOWN, ""), vec!["45: New workload-down", "960: Resolved workload-down"]),
         (finding(Warning, ROLLED_BACK, ""), vec!["0: New workload-rolled-back", "960: Resolved workload-rolled-back"]),
+        (finding(Warning, "upgrade-returned", ""), vec!["0: New upgrade-returned", "960: Resolved upgrade-returned"]),
+        (
+            finding(Warning, "maintenance-halted", ""),
+            vec!["0: New maintenance-halted", "960: Resolved maintenance-halted"],
+        ),
     ] {
         assert_eq!(Timeline::default().see(15 * MINUTE, &[&found]).see(HOUR, &[]).messages, expected);
     }
@@ -74,6 +79,15 @@ fn reboots_of_several_machines_in_a_row_send_nothing() {
     }
     assert_eq!(timeline.see(HOUR, &[]).messages, [""; 0]);
     assert_eq!(timeline.ledger, Ledger::default());
+}
+
+#[test]
+fn planned_stop_neither_begins_nor_ends_a_problem() {
+    let degraded = finding(Warning, "volume-degraded", "");
+    let planned = Look { planned: vec![degraded.clone()], ..Look::default() };
+    assert_eq!(Timeline::default().look(HOUR, &planned).see(HOUR, &[]).messages, [""; 0]);
+    let mut known_before = Timeline::default();
+    assert_eq!(known_before.see(HOUR, &[&degraded]).look(HOUR, &planned).messages, ["600: New volume-degraded"]);
 }
 
 #[test]

@@ -194,8 +194,10 @@ fn look(seen: &Observation) -> Look {
         finding.message = format!("The last backup of master {} failed. `barque status` shows why.", finding.subject);
     }
     let silent = seen.masters.iter().filter(|master| master.facts.is_err());
+    let (planned, unplanned) = found.into_iter().partition(|finding| findings::is_planned(seen, finding));
     Look {
-        findings: found,
+        findings: unplanned,
+        planned,
         is_blind: seen.leader().is_none(),
         lacks_workloads: seen.workloads().is_none(),
         silent_masters: silent.map(|master| master.name.clone()).collect(),

@@ -8,6 +8,7 @@ use explain::ObjectRef;
 use explain::images::ImageFacts;
 use explain::outages::WorkloadFacts;
 use health::facts::{Facts, Health, MemberFacts, NodeFacts};
+use health::maintenance::OperationState;
 use identity::Epoch;
 use identity::epoch::founded_as;
 use jiff::Timestamp;
@@ -30,6 +31,7 @@ pub fn exposition(facts: &Facts, cluster: &str, now: Timestamp) -> String {
     gauges.certificates(&health);
     gauges.backups(facts, &health);
     gauges.cluster(facts);
+    gauges.maintenance(facts, now);
     gauges.workloads(&facts.workloads.clone().unwrap_or_default());
     gauges.images(&facts.images.clone().unwrap_or_default());
     let is_failing = facts.notifications.as_ref().is_some_and(|notifications| {
@@ -187,6 +189,27 @@ impl Gauges {
         );
     }
 
+    fn maintenance(&mut self, facts: &Facts, now: Timestamp) {
+        let operation = facts.maintenance.operation.as_ref();
+        let is_running = facts.advancing_operation().is_some();
+        self.one("maintenance_running", "Whether a rolling reboot or upgrade advances or returns", is_running);
+        let has_halted = operation.is_some_and(|operation| operation.state == OperationState::Halted);
+        self.one("maintenance_halted", "Whether a rolling reboot or upgrade has halted", has_halted);
+        let has_returned = operation.is_some_and(|operation| operation.has_returned_lately(now));
+        self.one(
+            "upgrade_returned",
+            "Whether the last operation is an upgrade that failed in the last 12 hours",
+            has_returned,
+        );
+        let is_blocked = facts.maintenance.schedule_problem.is_some();
+        self.one("reboot_schedule_blocked", "Whether the schedule could not start the required reboots", is_blocked);
+        let leads = facts.leader == Some(facts.id);
+        let help = "On the leader: whether an operation works on a master, and all others are reachable";
+        self.one("masters_down_as_planned", help, leads && facts.are_masters_down_as_planned());
+        let help = "On the leader: whether an operation works on nodes, and all others are Ready";
+        self.one("nodes_down_as_planned", help, leads && facts.are_nodes_down_as_planned());
+    }
+
     /// The counts include the workloads that are too many to name.
     fn workloads(&mut self, WorkloadFacts { down, rolled_back, not_rolled_back, crowded }: &WorkloadFacts) {
         let series = |workload: &ObjectRef| {
@@ -271,7 +294,7 @@ mod tests {
     #[test]
     fn raft_status_is_exported_as_gauges() {
         let status = json!({
-            "id": 1, "quorum": true, "fsync_recent_us": 250_000,
+            "id": 1, "leader": 1, "quorum": true, "fsync_recent_us": 250_000,
             "members": [
                 {"id": 1, "name": "a", "voter": true, "lag": 0, "last_contact_ms": 0},
                 {"id": 2, "name": "b", "voter": true, "lag": 7, "last_contact_ms": 9_000},
@@ -287,6 +310,7 @@ mod tests {
                 "message": "",
             }]}},
             "level": {"cluster": 3, "known": 4},
+            "maintenance": {"operation": {"state": "running", "stopped_masters": ["b"]}},
             "api_address": {"address": "192.0.2.1:6443", "holds": false, "problem": "no interface"},
             "health": {
                 "lag_seconds": {"2": 9},
@@ -310,6 +334,10 @@ mod tests {
             "barque_keys_saved 0",
             "barque_nodes_not_ready 1",
             "barque_level_supported 4",
+            "barque_maintenance_running 1",
+            "barque_maintenance_halted 0",
+            "barque_masters_down_as_planned 1",
+            "barque_nodes_down_as_planned 0",
             "barque_api_address_problem 1",
             "barque_site_withdrawn 0",
             "barque_workloads_not_rolled_back 1",

@@ -6,6 +6,7 @@ mod largest_consumer;
 mod metrics;
 mod monitor;
 mod node_clocks;
+mod operation;
 mod saved_keys;
 mod workloads;
 
@@ -13,5 +14,6 @@ pub(crate) use former_masters::FormerMasters;
 pub(crate) use largest_consumer::largest_consumer;
 pub(crate) use metrics::{backup_store_exposition, exposition, volume_exposition};
 pub(crate) use monitor::Monitor;
+pub(crate) use operation::maintenance_facts;
 pub use saved_keys::record_saved_keys;
 pub(crate) use workloads::WorkloadMonitor;

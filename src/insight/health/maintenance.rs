@@ -1,0 +1,97 @@
+//! The facts about rolling reboots and upgrades in a master's status, and which outages they explain. Pure.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::facts::Facts;
+
+/// For how long an upgrade that was taken back is reported, unless another operation follows it.
+const RETURN_SHOWN_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(12);
+
+/// The rolling reboots and upgrades of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MaintenanceFacts {
+    /// The present operation, or else the last one.
+    pub operation: Option<OperationFacts>,
+    /// Why the schedule's last window rebooted nothing, although machines asked for it.
+    pub schedule_problem: Option<String>,
+}
+
+/// One rolling reboot or upgrade.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OperationFacts {
+    /// The id of the operation.
+    pub id: String,
+    /// The operation in words: `reboot`, or `upgrade to 0.6.0`.
+    pub title: String,
+    /// How far it is.
+    pub state: OperationState,
+    /// Why it has halted, returns or has returned.
+    pub reason: Option<String>,
+    /// What the administrator should do next, with the command.
+    pub next: Option<String>,
+    /// When it ended.
+    pub ended_at: Option<Timestamp>,
+    /// The number of its machines.
+    pub machines: usize,
+    /// The number of machines for which nothing is left to do.
+    pub finished: usize,
+    /// The masters that it may stop at any moment, has stopped, or waits for after their restart.
+    pub stopped_masters: Vec<String>,
+    /// The same for nodes. After a reboot it also waits for their volumes.
+    pub stopped_nodes: Vec<String>,
+}
+
+/// The state of an operation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OperationState {
+    /// It advances.
+    Running,
+    /// It takes back what it has begun.
+    Returning,
+    /// It waits for an administrator.
+    Halted,
+    /// An upgrade has failed, and every machine runs its previous release.
+    Returned,
+    /// It has succeeded or was cancelled, or its state is unknown to this release.
+    #[default]
+    #[serde(other)]
+    Ended,
+}
+
+impl OperationFacts {
+    /// Whether it stops machines by itself.
+    pub fn is_advancing(&self) -> bool {
+        matches!(self.state, OperationState::Running | OperationState::Returning)
+    }
+
+    /// Whether it is an upgrade that was taken back lately.
+    pub fn has_returned_lately(&self, now: Timestamp) -> bool {
+        let is_recent = self.ended_at.is_some_and(|ended_at| now.duration_since(ended_at) < RETURN_SHOWN_FOR);
+        self.state == OperationState::Returned && is_recent
+    }
+}
+
+impl Facts {
+    /// The operation that stops machines now. Each of its steps has a deadline, so it explains no outage for long.
+    pub fn advancing_operation(&self) -> Option<&OperationFacts> {
+        self.maintenance.operation.as_ref().filter(|operation| operation.is_advancing())
+    }
+
+    /// Whether an advancing operation works on a master, and all other masters are reachable.
+    pub fn are_masters_down_as_planned(&self) -> bool {
+        let Some(operation) = self.advancing_operation() else { return false };
+        let mut down = self.members.iter().filter(|member| !member.is_connected());
+        !operation.stopped_masters.is_empty() && down.all(|member| operation.stopped_masters.contains(&member.name))
+    }
+
+    /// Whether an advancing operation works on nodes, and all other nodes are Ready.
+    pub fn are_nodes_down_as_planned(&self) -> bool {
+        let Some(operation) = self.advancing_operation() else { return false };
+        let mut down = self.nodes.iter().filter(|node| !node.ready);
+        !operation.stopped_nodes.is_empty() && down.all(|node| operation.stopped_nodes.contains(&node.name))
+    }
+}
