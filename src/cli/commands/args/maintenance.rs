@@ -86,6 +86,16 @@ pub enum UpgradeCommand {
     /// package, keeping its configuration files and respecting a hold. Nodes that are down are skipped and named: apply
     /// the same packages again later.
     ///
+    /// A machine refuses a package if it has a whole unit of Barque in `/etc`, a drop-in with `ExecStart`, a hold or
+    /// version lock, missing dependencies, or less free space than six times the package and 128 MiB. It also refuses
+    /// if its installed release is not the running one, or if the new release does not accept its configuration, its
+    /// data format or the cluster's level.
+    ///
+    /// A trial runs the program in `/usr/local/lib/barque`, from units in `/run/systemd/system`. The machine returns by
+    /// itself if a service exits, even for a restart by hand, or if the leader does not confirm the trial within three
+    /// minutes (four with a master). `journalctl -u barque-maintenance` has the log of that guard and of the
+    /// installation.
+    ///
     /// An upgrade has at most six packages, of 512 MiB each. They are uploaded to one master, which keeps them in
     /// `packages` in its data directory, and removes unused ones after three hours.
     ///

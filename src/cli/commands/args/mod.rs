@@ -330,6 +330,10 @@ pub enum Command {
     /// elsewhere. Unavoidable outages are those of the API with one or two masters, of pods without a controller or
     /// with local volumes, and of workloads whose only pod cannot move.
     ///
+    /// Pods with local volumes are evicted last. A pod whose move has failed keeps running if its eviction would be an
+    /// outage, unless you pass --allow-downtime. The preview plans drains for about 20 seconds; later nodes are planned
+    /// at their turn.
+    ///
     /// The leader does the work, so closing this command stops nothing. While a node reboots, its replicas are rebuilt
     /// elsewhere only after 30 minutes. The machines of `barque up` are never rebooted.
     ///

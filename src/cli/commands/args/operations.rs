@@ -41,7 +41,7 @@ pub struct RebootArgs {
     /// Reboot every machine
     #[arg(long)]
     pub all: bool,
-    /// Only reboot the machines that ask for it, as with /run/reboot-required
+    /// Only reboot the machines that ask for it, by /run/reboot-required or, on RHEL, `needs-restarting -r`
     #[arg(long)]
     pub if_required: bool,
     #[command(flatten)]
@@ -59,6 +59,8 @@ pub enum RebootCommand {
     ///
     /// A window lasts from a minute to 7 days, and starts at most one operation. Machines that opt out, or that would
     /// cause an outage without --allow-downtime, are skipped and named.
+    ///
+    /// A rebuild or restore of the cluster discards the schedule: set it again.
     ///
     /// Without arguments, it shows the schedule. Barque installs no updates of the system.
     Schedule(ScheduleArgs),

@@ -19,6 +19,8 @@ const RELEASE_CHARS_MAX: usize = 10;
 const STEP_CHARS_MAX: usize = 16;
 /// The most lines of the headline, and of a note, in a table of limited height.
 const BRIEF_LINES_MAX: usize = 2;
+/// Stands for a space at which no line may end. Printable text has no such character.
+const UNBROKEN_SPACE: &str = "\0";
 
 /// The whole report of an operation.
 pub fn render(operation: &OperationStatus, now: Timestamp) -> String {
@@ -95,8 +97,19 @@ fn cell(text: &str, characters_max: usize) -> String {
 pub fn paragraph(prefix: &str, text: &str) -> String {
     let indent = " ".repeat(prefix.len());
     // The last column is left for the ellipsis of a table of limited height.
-    let wrapped = wrap(&printable(text), WIDTH - 1 - prefix.len());
+    let width = WIDTH - 1 - prefix.len();
+    let wrapped = wrap(&with_unbroken_commands(&printable(text), width), width).replace(UNBROKEN_SPACE, " ");
     format!("{prefix}{}\n", wrapped.replace('\n', &format!("\n{indent}")))
+}
+
+/// Marks the spaces between backticks, so that a command that fits a line can be copied in one piece.
+fn with_unbroken_commands(text: &str, width: usize) -> String {
+    let mut parts = Vec::new();
+    for (index, part) in text.split('`').enumerate() {
+        let is_command = index % 2 == 1 && part.len() + 2 < width;
+        parts.push(if is_command { part.replace(' ', UNBROKEN_SPACE) } else { part.to_owned() });
+    }
+    parts.join("`")
 }
 
 /// The first lines of a text, with an ellipsis if it has more.
@@ -164,6 +177,13 @@ Last log lines:
 Next: barque maintenance resume
 ";
         assert_eq!(render(&operation, NOW), expected);
+    }
+
+    #[test]
+    fn command_is_not_split_between_lines() {
+        let start = "x".repeat(60);
+        let text = paragraph("Next: ", &format!("{start} `barque maintenance resume`."));
+        assert_eq!(text, format!("Next: {start}\n      `barque maintenance resume`.\n"));
     }
 
     #[test]
