@@ -1,0 +1,212 @@
+//! Staging, trials, returns and installations.
+
+use maintenance_model::orders::Trial;
+use maintenance_model::package::{Format, Package};
+use package_archive::testing::{Sample, sha256};
+use tokio::time::Instant;
+
+use super::fake::{NEW, OLD};
+use super::*;
+use crate::files::STAGED;
+use crate::stage::ARCHITECTURE;
+use crate::trial_units;
+
+const RESTART: &str = "restart barque-";
+const INSTALL: &str = "dpkg --force-confold --install";
+
+impl Machine {
+    /// Uploads a package, and returns the order to stage it.
+    fn upload(&self, format: Format) -> Task {
+        let sample = Sample::new(NEW, ARCHITECTURE);
+        let file = if format == Format::Deb { sample.deb() } else { sample.tarball() };
+        let architecture = ARCHITECTURE.into();
+        let package =
+            Package { version: NEW.into(), architecture, format, sha256: sha256(&file), bytes: file.len() as u64 };
+        self.fake.state().package_file = file;
+        Task::Stage { package, level: 4 }
+    }
+
+    async fn staged() -> Self {
+        let mut machine = Self::master_and_node();
+        machine.run(machine.upload(Format::Deb)).await.unwrap();
+        machine
+    }
+
+    async fn confirmed() -> Self {
+        let mut machine = Self::staged().await;
+        assert_eq!(machine.run(Task::Try).await.unwrap().trial, Some(Trial::Guarded));
+        assert_eq!(machine.run(Task::Confirm).await.unwrap().trial, Some(Trial::Confirmed));
+        machine
+    }
+
+    fn assert_runs(&self, release: &str, is_on_trial: bool) {
+        assert_eq!(trial_units::exist(self.fake.system()), is_on_trial);
+        for (unit, service) in &self.fake.state().services {
+            assert_eq!(service.release, release, "{unit}");
+        }
+    }
+
+    fn has_staged_files(&self) -> bool {
+        self.fake.system().path(STAGED).exists()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn upgrade_restarts_each_service_once_and_keeps_the_running_program() {
+    let mut machine = Machine::confirmed().await;
+    machine.assert_runs(NEW, true);
+    assert_eq!(machine.count("/usr/bin/barque maintenance-job"), 1, "the guard is the old program");
+    let report = machine.run(Task::Install).await.unwrap();
+    assert_eq!(report.installed_release.as_deref(), Some(NEW));
+    assert_eq!(report.trial, None);
+    machine.run(Task::Finish).await.unwrap();
+    machine.assert_runs(NEW, false);
+    assert_eq!(machine.count(RESTART), 2);
+    assert!(machine.has_staged_files());
+    machine.fake.boot();
+    machine.ask(None).await;
+    assert!(!machine.has_staged_files());
+}
+
+#[tokio::test(start_paused = true)]
+async fn tarball_replaces_the_files_in_usr_local() {
+    let mut machine = Machine::new(Role::Node, &[NODE], "/usr/local");
+    for task in [machine.upload(Format::Tarball), Task::Try, Task::Confirm, Task::Install] {
+        machine.run(task).await.unwrap();
+    }
+    let program = std::fs::read(machine.fake.system().path("/usr/local/bin/barque")).unwrap();
+    assert_eq!(program, Sample::new(NEW, ARCHITECTURE).program);
+    assert!(machine.fake.system().text("/usr/local/lib/systemd/system/barque-node.service").contains("barque node"));
+    machine.assert_runs(NEW, false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn staging_refuses_what_would_fail_later_and_leaves_nothing() {
+    type Defect = fn(&Machine);
+    let cases: [(Defect, &str); 9] = [
+        (|machine| machine.fake.state().free_bytes = 1 << 20, "not enough disk space"),
+        (|machine| machine.fake.state().package_file.truncate(100), "failed to unpack"),
+        (|machine| machine.fake.state().package_file = Sample::new("0.7.0", ARCHITECTURE).deb(), "is not the one"),
+        (|machine| machine.fake.state().installed = "0.5.1".into(), "could not return"),
+        (|machine| machine.set_result("Status-Want", 0, "hold"), "apt-mark unhold"),
+        (|machine| machine.set_result("--compare-versions", 1, ""), "depends on libc6"),
+        (|machine| machine.set_result("maintenance-check 4 master=", 1, "unknown key"), "unknown key"),
+        (|machine| machine.fake.write("/etc/systemd/system/barque-node.service", ""), "systemctl edit"),
+        (
+            |machine| machine.fake.write("/etc/systemd/system/barque-node.service.d/a.conf", "ExecStart="),
+            "sets ExecStart",
+        ),
+    ];
+    for (plant, expected) in cases {
+        let mut machine = Machine::master_and_node();
+        let stage = machine.upload(Format::Deb);
+        plant(&machine);
+        let message = machine.run(stage).await.unwrap_err();
+        assert!(message.contains(expected), "{message}");
+        assert!(!machine.has_staged_files(), "{expected}");
+        assert!(machine.run(Task::Try).await.unwrap_err().contains("no package is staged"));
+        assert_eq!(machine.count(RESTART), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn exit_under_the_guard_reverts_with_the_log_of_that_unit() {
+    let mut machine = Machine::staged().await;
+    machine.run(Task::Try).await.unwrap();
+    machine.fake.crash(NODE);
+    let report = machine.until(|report| report.trial != Some(Trial::Guarded)).await;
+    let Some(Trial::Reverted(failure)) = report.trial else { panic!("{report:?}") };
+    assert_eq!(failure.message, "barque-node.service exited with the new release");
+    assert_eq!(failure.log, ["a line of --unit=barque-node.service"]);
+    machine.assert_runs(OLD, false);
+    assert_eq!(machine.run(Task::Return).await.unwrap().trial, None);
+    assert_eq!(machine.count(RESTART), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn master_that_hangs_is_killed_and_its_agent_is_never_stopped() {
+    let mut machine = Machine::staged().await;
+    machine.fake.state().hanging = Some(MASTER);
+    let start = Instant::now();
+    machine.begin(Task::Try).await;
+    // Nobody answers, and the guard needs nobody.
+    machine.process.take().unwrap().2.abort();
+    let guard = machine.fake.state().job.take().unwrap();
+    guard.await.unwrap().unwrap();
+    assert!(start.elapsed() < Duration::from_secs(300), "{:?}", start.elapsed());
+    machine.assert_runs(OLD, false);
+    assert_eq!(machine.count("restart barque-node"), 0);
+    assert!(machine.outcome().await.unwrap_err().contains("barque-master.service did not become ready"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_guard_reverts() {
+    let mut machine = Machine::staged().await;
+    machine.run(Task::Try).await.unwrap();
+    machine.fake.state().job.take().unwrap().abort();
+    let fake = machine.fake.clone();
+    machine.fake.state().job = Some(tokio::spawn(async move { crate::job::run(&*fake).await }));
+    machine.until(|report| matches!(report.trial, Some(Trial::Reverted(_)))).await;
+    machine.assert_runs(OLD, false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn return_ends_a_guarded_trial_at_once() {
+    let mut machine = Machine::staged().await;
+    machine.fake.state().hanging = Some(NODE);
+    machine.begin(Task::Try).await;
+    machine.until(|report| report.release == NEW).await;
+    let start = Instant::now();
+    machine.run(Task::Return).await.unwrap();
+    assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
+    machine.assert_runs(OLD, false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn crash_after_the_guard_is_reported_and_the_return_needs_no_disk() {
+    let mut machine = Machine::confirmed().await;
+    machine.fake.crash(MASTER);
+    assert!(matches!(machine.ask(None).await.trial, Some(Trial::Crashed(_))));
+    machine.assert_runs(NEW, true);
+    machine.fill_disk();
+    machine.run(Task::Return).await.unwrap();
+    machine.assert_runs(OLD, false);
+    machine.run(Task::Finish).await.unwrap();
+    assert!(!machine.has_staged_files());
+}
+
+#[tokio::test(start_paused = true)]
+async fn power_cut_ends_the_trial_and_the_next_one_needs_no_staging() {
+    let mut machine = Machine::staged().await;
+    machine.run(Task::Try).await.unwrap();
+    machine.fake.boot();
+    assert_eq!(machine.ask(None).await.trial, Some(Trial::Lost));
+    machine.assert_runs(OLD, false);
+    machine.run(Task::Try).await.unwrap();
+    machine.assert_runs(NEW, true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn installation_waits_for_the_lock_and_continues_after_a_power_cut() {
+    let mut machine = Machine::confirmed().await;
+    machine.set_result(INSTALL, 2, "dpkg: error: dpkg frontend lock was locked by another process with pid 7");
+    machine.begin(Task::Install).await;
+    let waiting = OrderState::Running { waits_for: Some("the lock of dpkg".into()) };
+    machine.until(|report| report.progress.as_ref().unwrap().state == waiting).await;
+    machine.fake.boot();
+    machine.fake.state().results.clear();
+    let report = machine.outcome().await.unwrap();
+    assert_eq!(report.release, OLD);
+    assert_eq!(report.installed_release.as_deref(), Some(NEW));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_installation_keeps_the_trial_and_can_be_ordered_again() {
+    let mut machine = Machine::confirmed().await;
+    machine.set_result(INSTALL, 1, "failed to write (No space left on device)");
+    assert!(machine.run(Task::Install).await.unwrap_err().contains("No space left"));
+    machine.assert_runs(NEW, true);
+    machine.fake.state().results.clear();
+    machine.run(Task::Install).await.unwrap();
+    machine.assert_runs(NEW, false);
+}
