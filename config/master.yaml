@@ -101,3 +101,7 @@ audit:
   # Size in MiB at which the file is rotated to audit.log.1, and number of rotated files to keep.
   fileMibMax: 64
   filesKept: 4
+
+# What `barque reboot` and `barque upgrade apply` may do to this machine: all, restart (no uploaded packages) or none.
+# Defaults to the value in node.yaml, or to restart on a machine without a node.
+# maintenance: restart

@@ -138,3 +138,6 @@ failover:
   marginSeconds: 10
   # Hardware watchdog, such as /dev/watchdog, that resets the machine if these pods cannot be stopped.
   watchdogDevice: null
+
+# What `barque reboot` and `barque upgrade apply` may do to this machine: all, restart (no uploaded packages) or none.
+maintenance: all

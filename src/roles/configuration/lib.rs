@@ -6,12 +6,13 @@
 mod error;
 mod files;
 pub mod first_start;
+pub mod maintenance;
 mod node_file;
 mod pressure_file;
 
 pub use error::Error;
 pub use files::{read, read_token, write};
 pub use node_file::{
-    DeviceFile, FailoverFile, NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile, backend,
+    DeviceFile, FailoverFile, NODE_DIR, NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile, backend,
 };
 pub use pressure_file::{AmountFile, EvictionFile, ImageCleanupFile};

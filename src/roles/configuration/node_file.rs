@@ -7,8 +7,11 @@ use std::path::PathBuf;
 use config_model::{LogFile, RuntimeChoice};
 use serde::{Deserialize, Serialize};
 
+use crate::maintenance::Maintenance;
 use crate::{EvictionFile, ImageCleanupFile};
 
+/// The default of the key `dir`.
+pub const NODE_DIR: &str = "/var/lib/barque/node";
 /// Where the manifests of CSI drivers look for a node's agent.
 const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// Where the manifests of log collectors look for `pods` and `containers`.
@@ -98,6 +101,9 @@ pub struct NodeFile {
     /// Leases for StatefulSet pods that have opted in to automatic failover.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover: Option<FailoverFile>,
+    /// What `barque reboot` and `barque upgrade apply` may do to this machine. Beside a master, the stricter value counts. A change needs no restart. Defaults to `all`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Maintenance>,
 }
 
 impl NodeFile {

@@ -196,6 +196,7 @@ impl Up {
             audit: None,
             backups: None,
             log: None,
+            maintenance: None,
         };
         let path = folder.join("config.json");
         // A file that was edited since stays as it is.
