@@ -11,6 +11,7 @@ use identity::{CaBundle, Credential, ReloadableCert, ReloadableTrust, tls};
 use crate::Error;
 use crate::folder::{agent_folder, sim_folder};
 use crate::join::Record;
+use crate::maintenance::Masters;
 use crate::rejoin::Rejoin;
 use crate::settings::Settings;
 
@@ -78,7 +79,7 @@ impl Node {
         let (certificates, trust) = (access.certificates.clone(), access.trust.clone());
         let (data, to_api) = (agent_folder(&settings.dir), Arc::clone(&access.to_api));
         let tls = tls::agent_server(&trust.clients, Arc::clone(&certificates.serving.certificate))?;
-        let client = Client::new(access.masters.clone(), Arc::clone(&to_api));
+        let client = Arc::new(Client::new(access.masters.clone(), Arc::clone(&to_api)));
         client.epoch().raise(agent::read_epoch(&data));
         let listen = SocketAddr::new(settings.address, settings.port);
         let mut options = agent::Options::new(&record.name, &record.cluster, data, listen, settings.address);
@@ -119,8 +120,10 @@ impl Node {
             external_ips: settings.external_ips,
             port_addresses: settings.port_addresses.clone(),
         });
+        let masters = Masters { client: Arc::clone(&client), tls: Arc::clone(&to_api) };
+        options.maintainer = Some(maintainer::Maintainer::new(settings.maintenance.clone(), Arc::new(masters)));
         options.gateway = settings.gateway.map(|listen| agent::GatewayOptions { listen, tls: to_api });
-        Ok(Self { options, runtime, client: Arc::new(client), tls, access })
+        Ok(Self { options, runtime, client, tls, access })
     }
 }
 

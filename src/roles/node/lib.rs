@@ -9,6 +9,7 @@ mod failover;
 mod folder;
 pub mod hollow;
 pub mod join;
+mod maintenance;
 mod pressure;
 mod rejoin;
 mod relocation;

@@ -59,6 +59,7 @@ pub struct Settings {
     pub(crate) reserved: agent::Reserved,
     /// If this file exists, the node reserves resources for a master on its machine.
     pub(crate) master_config: PathBuf,
+    pub(crate) maintenance: maintainer::Options,
     pub(crate) shutdown: agent::ShutdownOptions,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) allowed_unsafe_sysctls: Vec<String>,
@@ -85,7 +86,7 @@ impl Settings {
         let [kubelet_dir, simulated_kubelet_dir] =
             [false, true].map(|is_simulated| file.effective_kubelet_dir(is_simulated));
         let container_logs_dir = file.effective_container_logs_dir();
-        let dir = file.dir.unwrap_or_else(|| "/var/lib/barque/node".into());
+        let dir = file.dir.unwrap_or_else(|| configuration::NODE_DIR.into());
         let joined = dir.join("node.json").exists();
         let token_file = file.token_file.clone().filter(|_| token.is_none());
         let token = match (token, file.token_file) {
@@ -141,6 +142,7 @@ impl Settings {
             share: file.share.unwrap_or(1),
             reserved: reserved(&file.reserved.unwrap_or_default())?,
             master_config: master_config(config_path),
+            maintenance: configuration::maintenance::options(maintainer::Role::Node, config_path),
             shutdown: shutdown(&file.shutdown.unwrap_or_default())?,
             labels: file.labels,
             allowed_unsafe_sysctls: file.allowed_unsafe_sysctls,

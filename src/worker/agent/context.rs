@@ -32,6 +32,7 @@ use crate::pod::resize;
 use crate::pod::termination::Eviction;
 use crate::pressure::Conditions;
 use crate::runtime_cache::RuntimeCache;
+use crate::self_check::SelfCheck;
 use crate::shutdown::state::ShutdownState;
 use crate::stats::Stats;
 
@@ -64,6 +65,7 @@ pub(crate) struct Context {
     /// The message of the node's condition ReservationNotEnforced; `None` while it does not hold.
     pub reservation_problem: watch::Sender<Option<String>>,
     pub shutdown: ShutdownState,
+    pub self_check: SelfCheck,
     /// The node's pressure conditions.
     pub pressure: watch::Sender<Conditions>,
     /// Set when the kernel has killed a container for lack of the node's memory, until that has become a condition.
@@ -180,6 +182,7 @@ impl Context {
             allocatable,
             reservation_problem: watch::Sender::new(None),
             shutdown: ShutdownState::default(),
+            self_check: SelfCheck::new(),
             pressure: watch::Sender::new(Conditions::default()),
             ran_out_of_memory: AtomicBool::new(false),
             masters_unsaved: AtomicBool::new(false),

@@ -41,6 +41,7 @@ mod reservation;
 mod run;
 mod runtime_cache;
 mod runtime_class;
+mod self_check;
 mod server;
 mod shared_limits;
 mod shutdown;

@@ -93,6 +93,8 @@ pub struct Options {
     pub engine_timeout: Duration,
     /// Enforces the failover leases of pods; without it the agent takes none.
     pub failover: Option<Arc<crate::FailoverGuard>>,
+    /// Answers the leader about rolling reboots and upgrades; without it the agent does not serve that route.
+    pub maintainer: Option<maintainer::Maintainer>,
     /// Becomes true when the agent has registered its node.
     pub registered: watch::Sender<bool>,
     /// Changes when another machine may be running as this node.
@@ -180,6 +182,7 @@ impl Options {
             heartbeat: Duration::from_secs(1),
             engine_timeout: crate::limits::ENGINE_TIMEOUT,
             failover: None,
+            maintainer: None,
             registered: watch::Sender::new(false),
             clone_signs: watch::Sender::default(),
             taints: Vec::new(),

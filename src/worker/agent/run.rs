@@ -142,6 +142,10 @@ pub fn run(
             let announcing = pod_network::announce_addresses(network.clone(), floor.clone(), stopping.clone());
             tasks.spawn("floating addresses", Box::pin(announcing));
             tasks.spawn("health", pod_network::serve_health(network, stopping.clone()));
+            if let Some(maintainer) = &context.options.maintainer {
+                tasks.spawn("maintainer", maintainer.run(stopping.clone()));
+                tasks.spawn("self-check", Box::pin(crate::self_check::run(context.clone())));
+            }
             tasks.spawn("server", server::serve(context.clone(), listener, tls, stopping.clone()));
             if let Some((listener, tls)) = gateway {
                 let options = client::gateway::Options { epoch: client.epoch().clone(), ..Default::default() };

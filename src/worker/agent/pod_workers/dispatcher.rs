@@ -253,6 +253,9 @@ impl Dispatcher {
             if self.handles.contains_key(uid) || pods.contains_key(uid) || unknown.contains_key(uid) {
                 continue;
             }
+            if *uid == self.context.self_check.sandbox_uid {
+                continue;
+            }
             if let Some(pod_ref) = observed.pod_ref() {
                 tracing::info!(pod = %pod_ref, "stopping orphaned pod");
                 self.start_worker(pod_ref.clone(), DesiredPod { gone: true, ..DesiredPod::default() });

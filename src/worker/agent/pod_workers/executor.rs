@@ -7,6 +7,7 @@ use crate::images::{self, ImageError, Inspected, ProvidedImage, Provision, Surve
 use crate::instruments::{POD_OPERATIONS, STORAGE_OPERATIONS};
 use crate::pod::resize;
 use crate::pod::sync::Action;
+use crate::pod::termination::Stop;
 use crate::runtime_class::choose_handler;
 use base::blocking;
 use k8s_openapi::api::core::v1::Pod;
@@ -125,6 +126,7 @@ impl Executor {
             }
             Action::Resize { container, id } => self.with_pod(|pod| self.resize(pod, container, id)).await,
             Action::Stop(stop) => {
+                self.tell_self_check(&stop);
                 let Self { context, pod_ref, pod, address, pre_stop, .. } = self;
                 let stopper = Stopper { context, pod_ref, pod: pod.as_ref(), address: *address, pre_stop };
                 completed(stopper.stop(&stop).await)
@@ -155,6 +157,14 @@ impl Executor {
         match &self.pod {
             Some(pod) => act(pod).await,
             None => Outcome::Failed("the pod no longer exists in the API".to_owned()),
+        }
+    }
+
+    fn tell_self_check(&self, stop: &Stop) {
+        let snapshot = self.context.runtime_cache.snapshot();
+        let mut instances = snapshot.pods.get(&self.pod_ref.uid).into_iter().flat_map(|(_, pod)| &pod.containers);
+        if let (Some(pod), Some(instance)) = (&self.pod, instances.find(|instance| instance.id == stop.id)) {
+            self.context.self_check.observe_stop(pod, instance, stop.reason);
         }
     }
 

@@ -17,6 +17,7 @@ mod image_sources;
 mod images;
 mod lifecycle;
 mod lost_containers;
+mod maintenance;
 mod masters;
 mod nfs;
 mod pressure;

@@ -7,6 +7,7 @@ mod dial;
 mod images;
 mod last_lines;
 mod logs;
+mod maintenance;
 mod metrics;
 mod network;
 mod pod_ports;
@@ -24,7 +25,7 @@ use crate::limits::{CONNECTIONS_MAX, POD_CONNECTIONS_MAX, SESSIONS_MAX};
 use crate::node::until_revoked;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Router};
 use base::{Backoff, LogLimit, Stopping, TaskGroup};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -120,6 +121,7 @@ fn router(state: ServerState) -> Router {
         .route("/stats/summary", get(stats::summary))
         .route("/pods", get(pods))
         .route("/masters", get(masters))
+        .route(maintenance_model::api::AGENT_REPORT, post(maintenance::report))
         .route("/containerLogs/{namespace}/{pod}/{container}", get(logs::handle))
         .route("/lastLines/{namespace}/{pod}/{container}", get(last_lines::handle))
         .route("/exec/{namespace}/{pod}/{container}", get(remotecommand::exec).post(remotecommand::exec))
