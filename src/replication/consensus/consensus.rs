@@ -525,6 +525,14 @@ impl Consensus {
         Box::pin(async move { transfer::run(&self.inner, None, deadline).await })
     }
 
+    /// Transfers leadership to the voter with this id, and goes on as a follower. Does nothing on a follower.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] when no other master became the leader in time. An election follows then.
+    pub fn step_aside(&self, successor: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(transfer::step_aside(&self.inner, Some(successor)))
+    }
+
     /// The status as this master sees it; never waits.
     pub fn status(&self) -> Status {
         status::status(&self.inner)
