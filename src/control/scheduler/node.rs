@@ -13,6 +13,9 @@ use crate::image_records::ForeignNames;
 use crate::pod::PodInfo;
 use crate::selectors::HOST;
 
+/// The annotation of a node that `barque reboot` works on.
+const REBOOTING: &str = "barque.io/rebooting";
+
 /// A node, as far as scheduling is concerned.
 #[derive(Debug, Clone)]
 pub struct NodeInfo {
@@ -55,6 +58,10 @@ impl NodeInfo {
         let conditions = ready.map(|ready| vec![NodeCondition { last_heartbeat_time: None, ..ready }]);
         let ObjectMeta { name, uid, labels, mut annotations, .. } = metadata;
         if let Some(annotations) = &mut annotations {
+            // The node is back sooner than its volumes could be copied.
+            if annotations.contains_key(REBOOTING) {
+                annotations.remove(claims::MOVE_ON_DRAIN);
+            }
             let kept = [claims::MOVE_ON_DRAIN, claims::replicas::DRBD, CAPABLE_ANNOTATION];
             annotations.retain(|key, _| kept.contains(&key.as_str()));
         }
@@ -154,5 +161,24 @@ impl NodeInfo {
 
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.node.metadata.labels.as_ref()?.get(key).map(String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn volumes_do_not_follow_their_pods_during_a_reboot() {
+        for (annotations, is_kept) in [
+            (json!({claims::MOVE_ON_DRAIN: "true"}), true),
+            (json!({claims::MOVE_ON_DRAIN: "true", REBOOTING: "operation"}), false),
+        ] {
+            let node = NodeInfo::of(views::from_value(json!({"metadata": {"annotations": annotations}})).unwrap());
+            let kept = node.node.metadata.annotations.as_ref().unwrap();
+            assert_eq!(kept.contains_key(claims::MOVE_ON_DRAIN), is_kept);
+        }
     }
 }
