@@ -34,11 +34,12 @@ use crate::disk::Disk;
 use crate::health::{self, Monitor};
 use crate::judge::SharedJudge;
 use crate::key_replacement::Replacement;
+use crate::maintenance::Operations;
 use crate::restricted_status::{self, Reader};
 use crate::usage::SharedHistory;
 use crate::volume_usage::VolumeUsage;
 use crate::web::Web;
-use crate::{insight, join, level, removal, state_size};
+use crate::{exclusions, insight, join, level, removal, state_size};
 
 /// A master whose disk stalls for longer is not live. It is unready much sooner.
 const LIVE_STALL_MAX: Duration = Duration::from_secs(10);
@@ -60,12 +61,13 @@ pub struct Serving {
     certificates: Certificates,
     seal: Arc<Seal>,
     disk: Arc<Disk>,
-    backups: Arc<Backups>,
+    pub(crate) backups: Arc<Backups>,
     backup_store: backup_store::Api,
     monitor: Arc<Monitor>,
     holder: Arc<Holder>,
     web: Web,
     notifier: Arc<Notifier>,
+    pub(crate) operations: Operations,
     /// Held while the use of a join token is counted.
     pub(crate) joining: tokio::sync::Mutex<()>,
     draining: AtomicBool,
@@ -80,7 +82,7 @@ impl Serving {
         authorities: Arc<Authorities>,
         observed: Arc<controllers::ControllerStatus>,
         certificates: &Certificates,
-        (holder, web, notifier): (Arc<Holder>, Web, Arc<Notifier>),
+        (holder, web, notifier, operations): (Arc<Holder>, Web, Arc<Notifier>, Operations),
         home: (&str, Arc<Disk>, Arc<Backups>, Arc<backup_store::Service>, Arc<Monitor>),
     ) -> Arc<Self> {
         let (id, disk, backups, backup_store, monitor) = home;
@@ -109,6 +111,7 @@ impl Serving {
             holder,
             web,
             notifier,
+            operations,
             joining: tokio::sync::Mutex::default(),
             draining: AtomicBool::new(false),
         })
@@ -122,6 +125,19 @@ impl Serving {
     /// API URLs of the masters that this one knows.
     pub fn masters_known(&self) -> Vec<String> {
         self.consensus.api_urls()
+    }
+
+    /// The facts of [`Cluster::status`] that say whether a machine may stop, given the status of consensus. Unlike the
+    /// whole status, they cost the same with any number of nodes and volumes.
+    pub(crate) fn stop_facts(&self, status: &consensus::Status) -> Result<Facts, serde_json::Error> {
+        let state = self.store.current();
+        Ok(Facts {
+            health: Some(self.monitor.health()),
+            evictions_held: self.observed.evictions_held(),
+            replaces_keys: authorities::read(&state).is_some_and(|record| record.replacing),
+            backup_store: self.backup_store.facts(&state, &|_| true),
+            ..serde_json::from_value(json!(status))?
+        })
     }
 
     fn leader_known(&self) -> bool {
@@ -258,6 +274,7 @@ impl Cluster for Serving {
         if let Some(facts) = self.notifier.facts(&state) {
             shown["notifications"] = json!(facts);
         }
+        shown["maintenance"] = json!(health::maintenance_facts(&state, &self.id));
         shown["draining"] = json!(self.draining.load(Ordering::SeqCst));
         shown
     }
@@ -310,7 +327,7 @@ impl Cluster for Serving {
 
     fn change(&self, change: ClusterChange) -> BoxFuture<'_, Result<Value, Status>> {
         match change {
-            ClusterChange::RaiseLevel(wanted) => Box::pin(level::raise(&self.consensus, &self.store, wanted)),
+            ClusterChange::RaiseLevel(wanted) => Box::pin(level::raise(&self.consensus, &self.store, &self.id, wanted)),
             ClusterChange::CheckApiAddress(address) => {
                 Box::pin(api_address::check(&self.consensus, &self.store, self.holder.listen(), address))
             }
@@ -324,10 +341,13 @@ impl Cluster for Serving {
             }),
             ClusterChange::ReplaceKeys { finish, dry_run } => {
                 let (authorities, consensus) = (Arc::clone(&self.authorities), Arc::clone(&self.consensus));
-                Box::pin(Replacement { authorities, consensus, store: self.store.clone() }.step(finish, dry_run))
+                Box::pin(
+                    Replacement { authorities, consensus, store: self.store.clone(), cluster: self.id.clone() }
+                        .step(finish, dry_run),
+                )
             }
             ClusterChange::RemoveMaster { name, dry_run } => {
-                Box::pin(async move { removal::remove(&self.consensus, &self.store, &name, dry_run).await })
+                Box::pin(async move { removal::remove(&self.consensus, &self.store, &self.id, &name, dry_run).await })
             }
         }
     }
@@ -396,7 +416,10 @@ impl Cluster for Serving {
     }
 
     fn backup_store<'a>(&'a self, request: StoreRequest<'a>) -> BoxFuture<'a, Result<Bytes, Status>> {
-        Box::pin(self.backup_store.answer(request))
+        Box::pin(async move {
+            exclusions::check_store_request(&self.store.shared(), &self.id, &request)?;
+            self.backup_store.answer(request).await
+        })
     }
 
     fn image_from_backup<'a>(
@@ -408,6 +431,10 @@ impl Cluster for Serving {
 
     fn notifications(&self, origin: state::Origin, body: Bytes) -> BoxFuture<'_, Result<Value, Status>> {
         Box::pin(async move { Ok(json!(self.notifier.answer(origin, &body).await?)) })
+    }
+
+    fn maintenance(&self) -> Option<&dyn apiserver::Maintenance> {
+        Some(&self.operations)
     }
 
     fn agent_tls(&self) -> Arc<ClientConfig> {

@@ -100,6 +100,13 @@ impl Disk {
         reserve(self.seen().1, self.compaction(), self.snapshot(), self.snapshot_written())
     }
 
+    /// Measures the free space beyond the reserve.
+    pub fn spare_bytes(&self) -> u64 {
+        self.measure();
+        let (free, _) = self.seen();
+        free.saturating_sub(self.reserve())
+    }
+
     /// See [`margin`].
     pub fn margin(&self) -> u64 {
         margin(self.seen().1)

@@ -12,6 +12,7 @@ mod cluster_identity;
 pub mod config;
 mod disk;
 mod error;
+mod exclusions;
 mod folder;
 pub mod health;
 mod insight;
@@ -19,6 +20,7 @@ mod join;
 mod judge;
 mod key_replacement;
 mod level;
+mod maintenance;
 pub mod memory;
 mod network;
 mod new_data;
@@ -253,7 +255,7 @@ async fn serve(
             incarnation: base::random::u128(),
             sealer: Some(data_keys.clone()),
             announced: Arc::new(move |message| hearing.hear(message)),
-            repair: repair::options(&options.dir),
+            repair: repair::options(&options.dir, record.cluster.clone()),
             fatal: Arc::new(move |reason: String| {
                 // A full channel already holds a reason to end.
                 let _ = fatal.try_send(reason);
@@ -299,6 +301,8 @@ async fn serve(
     );
     let observed = Arc::new(controllers::ControllerStatus::default());
     let disk = disk::Disk::of(&data);
+    let operations = maintenance::Operations::new(options, &record.cluster, &store, &consensus, &certificates, &disk);
+    let maintaining = operations.start(stopping);
     let backups = backups::local::Backups::new(
         &options.dir,
         &options.name,
@@ -347,7 +351,7 @@ async fn serve(
         Arc::clone(&authorities),
         Arc::clone(&observed),
         &certificates,
-        (Arc::clone(&holder), web, Arc::clone(&notifier)),
+        (Arc::clone(&holder), web, Arc::clone(&notifier), operations),
         (&record.cluster, Arc::clone(&disk), Arc::clone(&backups), Arc::clone(&backup_store), Arc::clone(&monitor)),
     );
 
@@ -383,6 +387,10 @@ async fn serve(
             agent_tls: Some(Arc::clone(&certificates.agent_client)),
             stopping: leading.stopping(),
         }),
+    );
+    let advancing = base::task::spawn(
+        "maintenance",
+        maintenance::run_leader(Arc::clone(&serving), Arc::clone(&registry), leading.stopping()),
     );
     let renewal =
         base::task::spawn("certificates", certificates.clone().keep_fresh(Arc::clone(&authority), stopping.clone()));
@@ -453,6 +461,7 @@ async fn serve(
     notifying.abort_and_join().await;
     leading.trigger();
     tenure.join().await;
+    advancing.join().await;
     uploading.abort_and_join().await;
     if outcome.is_ok()
         && let Err(error) = consensus.transfer_leadership(tokio::time::Instant::now() + TRANSFER_DEADLINE).await
@@ -486,6 +495,7 @@ async fn serve(
     budgeting.abort_and_join().await;
     room.abort_and_join().await;
     storing.abort_and_join().await;
+    maintaining.abort_and_join().await;
     if let Some(reporting) = reporting {
         reporting.abort_and_join().await;
     }

@@ -167,7 +167,7 @@ async fn rebalancing(store: FencedStore, observed: Arc<controllers::ControllerSt
 }
 
 /// Runs a task, and restarts it when it ends before the tenure does, also after a panic.
-async fn restarting<F, W>(name: &'static str, stopping: Stopping, work: W)
+pub(crate) async fn restarting<F, W>(name: &'static str, stopping: Stopping, work: W)
 where
     F: Future + Send + 'static,
     F::Output: base::task::Outcome,
