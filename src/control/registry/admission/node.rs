@@ -18,6 +18,8 @@ use crate::Target;
 /// Annotations of volumes and snapshots by which the leader grants room (`placement::claims`).
 const MOVES_TO: &str = "/metadata/annotations/volumes.barque~1moves-to";
 const ROOM_GRANTED: &str = "/metadata/annotations/volumes.barque~1room-granted";
+/// Annotations of Nodes by which the leader marks a reboot and its cordon (`maintenance_model::annotations`).
+const MAINTENANCE_MARKS: [&str; 2] = ["barque.io/rebooting", "barque.io/cordoned-by-maintenance"];
 /// The namespace of node leases.
 const LEASES: &str = "kube-node-lease";
 
@@ -198,8 +200,16 @@ fn of_node(node: &str, old: Option<&Value>, new: &Value) -> Option<String> {
         _ if finalizers(old.unwrap_or(&Value::Null)) != finalizers(new) => {
             Some(format!("node {node:?} is not allowed to modify finalizers"))
         }
-        _ => None,
+        // With them it could delay the rebuilding of its replicas, or have an administrator's cordon lifted.
+        _ => changed_maintenance_mark(old.unwrap_or(&Value::Null), new)
+            .map(|key| format!("node {node:?} is not allowed to modify the annotation {key}")),
     }
+}
+
+fn changed_maintenance_mark(old: &Value, new: &Value) -> Option<&'static str> {
+    let before = &old["metadata"]["annotations"];
+    let after = &new["metadata"]["annotations"];
+    MAINTENANCE_MARKS.into_iter().find(|key| before[key] != after[key])
 }
 
 fn finalizers(object: &Value) -> &[Value] {
