@@ -52,6 +52,9 @@ const IMAGE_QUESTIONS_MAX: usize = 4096;
 const IMAGE_QUESTIONS_PER_NODE_MAX: usize = 512;
 /// Most concurrent uploads of images. One user gets half of them.
 const IMAGE_UPLOADS_MAX: usize = 16;
+/// Most concurrent uploads and downloads of packages, of all callers and of one. Each has a file open.
+const PACKAGE_TRANSFERS_MAX: usize = 512;
+const PACKAGE_TRANSFERS_PER_CALLER_MAX: usize = 8;
 
 /// One API server.
 pub struct Api {
@@ -98,6 +101,7 @@ pub struct Api {
     heartbeats: Limiter,
     image_questions: Limiter,
     image_uploads: Limiter,
+    package_transfers: Limiter,
     joins: Rate,
     /// Limits the requests of logins.
     pub logins: RateByAddress,
@@ -154,6 +158,8 @@ pub enum RequestClass {
     ImageQuestion,
     /// Uploads of images.
     ImageUpload,
+    /// Uploads and downloads of packages.
+    PackageTransfer,
 }
 
 impl Api {
@@ -190,6 +196,7 @@ impl Api {
             heartbeats: Limiter::new(HEARTBEATS_MAX).for_many_holders(HEARTBEATS_PER_NODE_MAX),
             image_questions: Limiter::new(IMAGE_QUESTIONS_MAX).for_many_holders(IMAGE_QUESTIONS_PER_NODE_MAX),
             image_uploads: Limiter::new(IMAGE_UPLOADS_MAX),
+            package_transfers: Limiter::new(PACKAGE_TRANSFERS_MAX).for_many_holders(PACKAGE_TRANSFERS_PER_CALLER_MAX),
             joins: Rate::new(JOINS_PER_SECOND, JOINS_BURST),
             logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
             browser_logins: RateByAddress::new(LOGINS_PER_SECOND, LOGINS_BURST),
@@ -232,6 +239,7 @@ impl Api {
             RequestClass::Longrunning => &limits.longrunning,
             RequestClass::ImageQuestion => &self.image_questions,
             RequestClass::ImageUpload => &self.image_uploads,
+            RequestClass::PackageTransfer => &self.package_transfers,
         };
         limiter.acquire(&holder(caller), self.options.queue_wait).await.ok_or_else(|| {
             self.metrics.refused();

@@ -15,6 +15,7 @@ use state::Origin;
 
 use crate::http::reply::Body;
 use crate::insight::{Allows, InsightRequest};
+use crate::maintenance::Maintenance;
 
 /// The readiness of this master.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -193,6 +194,11 @@ pub trait Cluster: Send + Sync + 'static {
     /// 400 and 409 for the request, 424 if the receiver fails, 503 when this master does not lead.
     fn notifications(&self, _origin: Origin, _body: Bytes) -> BoxFuture<'_, Result<Value, Status>> {
         Box::pin(std::future::ready(Err(Status::no_such_path())))
+    }
+
+    /// The reboots and upgrades of the cluster; `None` if this master serves none.
+    fn maintenance(&self) -> Option<&dyn Maintenance> {
+        None
     }
 
     /// The TLS configuration for agents: this master's certificate, and trust in certificates of agents only.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use maintenance_model::api as maintenance;
 use network_model::{pod_encryption, policies};
 use objects::{Kind, Status};
 use registry::Target;
@@ -25,6 +26,10 @@ pub enum Route {
     Access(AccessApi),
     /// The paths that are about images.
     Images(ImageApi),
+    /// The paths that are about reboots and upgrades.
+    Maintenance(MaintenanceApi),
+    /// The file of a package for an upgrade.
+    Package,
     /// OpenID discovery of the issuer of service account tokens.
     OpenId(OpenId),
     /// Discovery and OpenAPI.
@@ -93,6 +98,25 @@ pub enum ImageApi {
     Authorize,
     /// An archive from the backup store.
     FromBackup,
+}
+
+/// An endpoint of [`maintenance_model::api`] that takes and answers JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MaintenanceApi {
+    /// The present or last operation, and the schedule.
+    Status,
+    /// The start of a round of reboots.
+    Reboot,
+    /// The schedule of reboots.
+    Schedule,
+    /// The start of an upgrade.
+    Upgrade,
+    /// A change of an operation of this kind.
+    Control(maintenance::Kind),
+    /// The calling node's order.
+    Order,
+    /// The leader's ask for this master's report.
+    MasterReport,
 }
 
 /// One of Barque's own endpoints.
@@ -187,6 +211,19 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         image_model::api::REPORT => return Ok(Route::Images(ImageApi::Report)),
         image_model::api::AUTHORIZE => return Ok(Route::Images(ImageApi::Authorize)),
         image_model::api::FROM_BACKUP => return Ok(Route::Images(ImageApi::FromBackup)),
+        maintenance::STATUS => return Ok(Route::Maintenance(MaintenanceApi::Status)),
+        maintenance::REBOOT => return Ok(Route::Maintenance(MaintenanceApi::Reboot)),
+        maintenance::SCHEDULE => return Ok(Route::Maintenance(MaintenanceApi::Schedule)),
+        maintenance::REBOOT_CONTROL => {
+            return Ok(Route::Maintenance(MaintenanceApi::Control(maintenance::Kind::Reboot)));
+        }
+        maintenance::UPGRADE => return Ok(Route::Maintenance(MaintenanceApi::Upgrade)),
+        maintenance::UPGRADE_CONTROL => {
+            return Ok(Route::Maintenance(MaintenanceApi::Control(maintenance::Kind::Upgrade)));
+        }
+        maintenance::ORDER => return Ok(Route::Maintenance(MaintenanceApi::Order)),
+        maintenance::MASTER_REPORT => return Ok(Route::Maintenance(MaintenanceApi::MasterReport)),
+        _ if path.starts_with(maintenance::PACKAGES) => return Ok(Route::Package),
         access_model::api::ACCESS => return Ok(Route::Access(AccessApi::Inventory)),
         access_model::api::REVOCATIONS => return Ok(Route::Access(AccessApi::Revocations)),
         access_model::api::AUTHENTICATION => return Ok(Route::Access(AccessApi::Authentication)),

@@ -312,6 +312,10 @@ async fn dispatch(
             Box::pin(barque_api::images::answer(&context, which, body)).await
         }
         Route::Images(which) => within(deadline, Box::pin(barque_api::images::answer(&context, which, body))).await,
+        Route::Maintenance(which) => {
+            within(deadline, Box::pin(barque_api::maintenance::answer(&context, which, body))).await
+        }
+        Route::Package => Box::pin(barque_api::maintenance::packages::answer(&context, body)).await,
         Route::Access(which) => {
             let class = if context.method == Method::GET { RequestClass::Read } else { RequestClass::Write };
             let _permit = context.acquire(class).await?;

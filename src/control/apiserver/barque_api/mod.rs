@@ -8,6 +8,7 @@ mod backups;
 mod encryption_keys;
 pub mod images;
 pub mod insight;
+pub mod maintenance;
 mod network_encryption;
 mod notifications;
 pub mod openid;

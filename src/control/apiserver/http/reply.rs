@@ -10,6 +10,8 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use objects::{Kind, Status};
 use serde_json::{Value, json};
+use tokio::fs::File;
+use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
 /// A response's body.
@@ -21,6 +23,8 @@ pub type Response = http::Response<Body>;
 /// Most warnings in one response, and bytes of one; headers have limits of their own at clients.
 pub const WARNINGS_MAX: usize = 32;
 const WARNING_BYTES_MAX: usize = 256;
+/// The number of bytes of a file that are read and sent at once.
+const FILE_CHUNK_BYTES: usize = 256 << 10;
 
 /// A body of bytes.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
@@ -61,6 +65,22 @@ pub fn json_in_chunks(first: Bytes, rest: mpsc::Receiver<io::Result<(Bytes, bool
     let body = stream::once(async move { Ok(first) }).chain(rest);
     let mut response = json(200, Bytes::new());
     *response.body_mut() = StreamBody::new(body.map_ok(Frame::data)).boxed_unsync();
+    response
+}
+
+/// A response that sends a file in chunks, because it can be too large for memory. `held` is dropped when the response ends.
+pub fn file(file: File, held: impl Send + 'static) -> Response {
+    let chunks = stream::try_unfold((file, held), |(mut file, held)| async move {
+        let mut chunk = vec![0; FILE_CHUNK_BYTES];
+        let length = file.read(&mut chunk).await?;
+        if length == 0 {
+            return Ok::<_, io::Error>(None);
+        }
+        chunk.truncate(length);
+        Ok(Some((Bytes::from(chunk), (file, held))))
+    });
+    let mut response = of(200, "application/octet-stream", Bytes::new());
+    *response.body_mut() = StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync();
     response
 }
 

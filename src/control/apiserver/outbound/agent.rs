@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::within;
 use bytes::Bytes;
-use http::header::{CONNECTION, HOST, UPGRADE};
+use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -128,9 +128,20 @@ impl AgentAddress {
         path: &str,
         headers: HeaderMap,
     ) -> Result<Response<Incoming>, Status> {
+        self.send_body(tls, method, path, headers, Bytes::new()).await
+    }
+
+    async fn send_body(
+        &self,
+        tls: Arc<ClientConfig>,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, Status> {
         let stream = self.connect_as(tls).await?;
         let request = Request::builder().method(method).uri(path).header(HOST, self.address.to_string());
-        let mut request = request.body(Full::new(Bytes::new())).map_err(|error| self.unreachable(&error))?;
+        let mut request = request.body(Full::new(body)).map_err(|error| self.unreachable(&error))?;
         request.headers_mut().extend(headers);
         exchange(stream, request).await.map_err(|fault| self.unreachable(&fault))
     }
@@ -148,8 +159,21 @@ impl AgentAddress {
 /// 500 when the agent cannot be reached or does not answer in time, and the agent's own error.
 pub async fn ask(node: &Value, tls: Arc<ClientConfig>, path: &str) -> Result<Value, Status> {
     let agent = AgentAddress::of_node(node)?;
-    let response = within(HEAD_DEADLINE, "the agent's response", agent.send(tls, Method::GET, path, HeaderMap::new()));
-    let response = response.await.map_err(Status::internal)??;
+    read_json(agent.send(tls, Method::GET, path, HeaderMap::new())).await
+}
+
+/// As [`ask`], but posts `body` as JSON.
+///
+/// # Errors
+/// As [`ask`]; an agent that does not know the path answers 404.
+pub async fn post(node: &Value, tls: Arc<ClientConfig>, path: &str, body: &Value) -> Result<Value, Status> {
+    let agent = AgentAddress::of_node(node)?;
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    read_json(agent.send_body(tls, Method::POST, path, headers, body.to_string().into())).await
+}
+
+async fn read_json(sending: impl Future<Output = Result<Response<Incoming>, Status>>) -> Result<Value, Status> {
+    let response = within(HEAD_DEADLINE, "the agent's response", sending).await.map_err(Status::internal)??;
     if response.status() != http::StatusCode::OK {
         return Err(read_error(response).await);
     }

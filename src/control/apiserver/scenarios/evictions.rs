@@ -122,3 +122,33 @@ async fn eviction_of_the_beta_version_respects_a_budget_whose_name_is_no_dns_nam
         world.post(&format!("{PODS}/{name}/eviction"), &eviction).await.expect(code);
     }
 }
+
+#[tokio::test]
+async fn eviction_by_the_leader_passes_admission_and_budgets_and_ends_with_its_tenure() {
+    let world = World::new().await;
+    for name in ["guarded", "p1", "p2"] {
+        running(&world, name, json!({"app": "x"})).await;
+    }
+    budget(&world, "b", 1).await;
+    let matched = json!({"resourceRules": [
+        {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods/eviction"]},
+    ]});
+    world.forbid("guard", matched, json!({"expression": "request.name != 'guarded'", "message": "a primary"})).await;
+    let evict = async |token, name: &str| {
+        let key = Key::new("pods", "d", name);
+        let uid = world.api.store.current().get(&key).unwrap().meta().uid.to_string();
+        crate::evict(&world.api.registry, token, &key, &uid, None).await
+    };
+
+    let former = world.direct.lead(1);
+    let token = world.direct.lead(2);
+    assert!(evict(token, "guarded").await.unwrap_err().message.contains("a primary"));
+    evict(former, "p1").await.unwrap_err();
+    let replaced = crate::evict(&world.api.registry, token, &Key::new("pods", "d", "p1"), "other", None).await;
+    assert_eq!(replaced.unwrap_err().code, 409);
+    assert_eq!(allowed(&world).await, 1);
+
+    evict(token, "p1").await.unwrap();
+    assert_eq!(allowed(&world).await, 0);
+    assert_eq!(evict(token, "p2").await.unwrap_err().code, 429);
+}

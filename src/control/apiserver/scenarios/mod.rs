@@ -23,6 +23,7 @@ mod hooks;
 mod images;
 mod impersonating;
 mod issued_tokens;
+mod maintenance;
 mod malformed_bodies;
 mod manifests;
 mod memory;
@@ -89,6 +90,7 @@ static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::generate("te
 struct TestCluster {
     agent_tls: Arc<ClientConfig>,
     ready: Mutex<bool>,
+    maintenance: maintenance::Script,
 }
 
 impl Cluster for TestCluster {
@@ -128,6 +130,10 @@ impl Cluster for TestCluster {
                 ClusterChange::RemoveMaster { name, dry_run } => json!({"name": name, "dryRun": dry_run}),
             })
         })
+    }
+
+    fn maintenance(&self) -> Option<&dyn crate::Maintenance> {
+        Some(&self.maintenance)
     }
 
     fn agent_tls(&self) -> Arc<ClientConfig> {
@@ -201,7 +207,7 @@ impl World {
     /// On top of a state, in which things may be sealed.
     async fn over(state: State, options: Options, stopping: Stopping, agent_tls: Arc<ClientConfig>) -> Self {
         let (store, direct) = DirectProposer::start_with(state);
-        let cluster = Arc::new(TestCluster { agent_tls, ready: Mutex::new(true) });
+        let cluster = Arc::new(TestCluster { agent_tls, ready: Mutex::new(true), maintenance: Default::default() });
         let api = api(options, store, &cluster, stopping);
         let world = Self { api, direct, cluster };
         for name in ["default", "kube-system", "d"] {

@@ -4,7 +4,7 @@ use objects::Status;
 use objects::lifecycle::DeleteOptions;
 use registry::{Target, Writer, admission, annotation_warnings, eviction};
 use rollout_model::annotations::{EVICTION, Eviction};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::context::RequestContext;
 use crate::http::body;
@@ -30,12 +30,25 @@ pub async fn evict(context: &RequestContext, target: &Target, bytes: &[u8]) -> R
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
     let dry_run = dry_run || DeleteOptions::from_value(&review["deleteOptions"])?.dry_run;
-    admission::create_subresource(context, target, MESSAGE, &mut review, dry_run).await?;
+    admit_and_evict(context, target, review, dry_run).await?;
+    let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
+    Ok(reply::value(201, &done))
+}
+
+/// Passes an Eviction through admission, which may change it, and carries it out.
+///
+/// # Errors
+/// As [`evict`].
+pub async fn admit_and_evict(
+    writer: &dyn Writer,
+    target: &Target,
+    mut review: Value,
+    dry_run: bool,
+) -> Result<(), Status> {
+    admission::create_subresource(writer, target, MESSAGE, &mut review, dry_run).await?;
     let mut options = DeleteOptions::from_value(&review["deleteOptions"])?;
     options.dry_run |= dry_run;
     let asked = review["metadata"]["annotations"][EVICTION].as_str().and_then(Eviction::parse);
-    context.warn(annotation_warnings(&context.registry().store.current(), "Eviction", &review));
-    eviction::evict_or_move(context, target, &options, asked).await?;
-    let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    Ok(reply::value(201, &done))
+    writer.add_warnings(annotation_warnings(&writer.registry().store.current(), "Eviction", &review));
+    eviction::evict_or_move(writer, target, &options, asked).await
 }

@@ -2,7 +2,7 @@
 
 mod binding;
 mod connect;
-mod eviction;
+pub mod eviction;
 mod exec;
 mod log;
 mod portforward;
