@@ -11,7 +11,7 @@ use crate::facts::{Facts, MemberFacts, Validity};
 use crate::survey::{self, Survey};
 
 /// A master that has lacked an entry for more seconds is stuck: no sync takes that long.
-const LAG_SECONDS_MAX: u64 = 10;
+pub(crate) const LAG_SECONDS_MAX: u64 = 10;
 
 /// The cluster as it was observed at one moment.
 #[derive(Debug)]
