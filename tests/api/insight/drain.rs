@@ -96,9 +96,13 @@ fn drain_moves_what_it_can_and_says_what_will_be_down() {
     let json: Value =
         serde_json::from_str(&barque(&site.admin, "plan --drain node-1 -o json", b"").text).expect("JSON");
     assert_eq!(json["drain"]["workloads"][0]["effect"], "down");
+    assert_eq!(json["drain"]["workloads"][0]["hindrance"], "local-volume");
     assert_eq!(json["shortfalls"][0]["workload"]["name"], "db");
 
-    expect(&run(&site, "drain node-1 --dry-run"), 0, &effects);
+    let dry_run = run(&site, "drain node-1 --dry-run");
+    expect(&dry_run, 0, &effects);
+    expect(&dry_run, 0, &["Unavoidable outages of a drain and a reboot - No pod of StatefulSet default/db"]);
+    assert!(!dry_run.text.contains("should not stop yet"), "{}", dry_run.text);
     assert!(!is_cordoned(&site));
 
     let drained = run(&site, "drain node/node-1");

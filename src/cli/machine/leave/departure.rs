@@ -12,9 +12,11 @@ use commands::admin::{quorum, removal, status};
 use commands::args::LeaveArgs;
 use commands::progress::Progress;
 use commands::{kubeconfig, paths};
+use health::stop_facts;
 use http::Method;
 use identity::{ReloadableCert, names, tls};
 use k8s_openapi::api::core::v1::Node;
+use maintenance_model::stop::{self, Action, Stop};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -67,7 +69,6 @@ pub struct Departure {
 struct Seat {
     id: u64,
     name: String,
-    voter: bool,
 }
 
 struct OwnNode {
@@ -103,7 +104,7 @@ impl Departure {
             {
                 return Err(Obstacle::RunsElsewhere(address.authority()));
             }
-            if is_last_voter(&seats, id) {
+            if master.as_ref().is_some_and(|seat| is_last_voter(&views, &seat.name)) {
                 return Err(Obstacle::LastMaster);
             }
             quorum::require(&client).await?;
@@ -332,8 +333,11 @@ fn is_of_another_machine(node: &Node, boot: &str, is_local: impl Fn(IpAddr) -> b
         && !addresses.into_iter().any(is_local)
 }
 
-fn is_last_voter(seats: &[Seat], id: u64) -> bool {
-    seats.iter().filter(|seat| seat.voter).map(|seat| seat.id).eq([id])
+/// Asks the stop decision. Its other obstacle, a missing quorum, may be an election, for which the caller waits.
+fn is_last_voter(views: &[status::View], master: &str) -> bool {
+    let cluster = stop_facts::from_observation(&status::observation_of(views.to_vec()));
+    let verdict = stop::decide(&cluster, &Stop::new(Action::Leave, Some(master), None));
+    verdict.obstacles.iter().any(|obstacle| matches!(obstacle, stop::Obstacle::LastVoter(_)))
 }
 
 fn tolerance(voters: u64, tolerates: u64) -> String {
@@ -360,10 +364,14 @@ mod tests {
 
     #[test]
     fn sole_voter_counts_as_the_last_one_even_if_a_learner_exists() {
-        let seats =
-            |voters: [bool; 2]| [1, 2].map(|id| Seat { id, name: String::new(), voter: voters[usize::from(id == 2)] });
-        assert!(is_last_voter(&seats([true, false]), 1));
-        assert!(!is_last_voter(&seats([true, false]), 2) && !is_last_voter(&seats([true, true]), 1));
+        let views = |is_second_a_voter: bool| {
+            let mut view = health::samples::view(1, "leader");
+            view["members"].as_array_mut().unwrap().truncate(2);
+            view["members"][1]["voter"] = json!(is_second_a_voter);
+            [health::samples::at(1, Ok(view)), health::samples::at(2, Err("refused"))]
+        };
+        assert!(is_last_voter(&views(false), "m1"));
+        assert!(!is_last_voter(&views(false), "m2") && !is_last_voter(&views(true), "m1"));
     }
 
     #[test]

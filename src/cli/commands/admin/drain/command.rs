@@ -1,4 +1,4 @@
-//! `barque drain`: shows the plan, guards what would be lost for good, and empties the node.
+//! `barque drain`: shows the plan and the outages, guards what would be lost for good, and empties the node.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use client::Client;
 use explain::text::{self, names, paragraph, printable};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use maintenance_model::stop::Verdict;
 use rollout_model::annotations;
 
-use super::{Drained, Evicted, Patience, evictions, is_daemon, is_ending, is_unmanaged, pods};
+use super::{Drained, Evicted, Patience, evictions, is_daemon, is_ending, is_unmanaged, pods, readiness};
 use crate::admin::volume::{is_ready, list};
 use crate::admin::{ingress, quorum};
 use crate::args::DrainArgs;
@@ -25,13 +26,21 @@ pub async fn run(args: DrainArgs) -> Result<(), Error> {
     let node = find(&nodes, name)?;
 
     let question = plan_model::Request::Drain { node: name.to_owned() };
-    match quorum::guard(&client, request::ask::<Plan>(&client, plan_model::PATH, &question)).await {
-        Ok(plan) => print!("{}", describe(&plan)),
+    let planned = match quorum::guard(&client, request::ask::<Plan>(&client, plan_model::PATH, &question)).await {
+        Ok(plan) => {
+            print!("{}", describe(&plan));
+            plan.drain
+        }
         Err(error @ Error::NoQuorum(_)) => return Err(error),
         Err(error) if args.dry_run => return Err(error),
         // A node may have to be emptied even if no master can simulate that.
-        Err(error) => eprintln!("Warning: draining without a plan: {error}"),
-    }
+        Err(error) => {
+            eprintln!("Warning: draining without a plan: {error}");
+            None
+        }
+    };
+    let before = verdict(&client, node, planned.as_ref()).await;
+    print!("{}{}", readiness::outages(&before), readiness::obstacles(&before));
 
     let losses = losses(&pods(&client, name).await?);
     if !losses.is_empty() {
@@ -60,8 +69,18 @@ pub async fn run(args: DrainArgs) -> Result<(), Error> {
         spares_last_working_pods: !args.accept_outage,
     };
     let drained = drain(&client, name, patience).await?;
-    print!("{}", conclusion(name, is_ready(node), &drained));
+    // A volume whose pod has moved is synchronized again.
+    let after = verdict(&client, node, None).await;
+    print!("{}{}", readiness::obstacles(&after), conclusion(name, is_ready(node), &drained, after.may_stop()));
     Ok(())
+}
+
+/// Returns whether the node's machine may stop. The drain does not depend on that, so a failure is only a warning.
+async fn verdict(client: &Client, node: &Node, plan: Option<&plan_model::Drain>) -> Verdict {
+    Box::pin(readiness::of_machine(client, node, plan)).await.unwrap_or_else(|error| {
+        eprintln!("Warning: failed to check whether the machine may stop: {error}");
+        Verdict::default()
+    })
 }
 
 fn find<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node, Error> {
@@ -142,7 +161,7 @@ async fn drain(client: &Client, node: &str, patience: Patience) -> Result<Draine
     }
 }
 
-fn conclusion(node: &str, is_ready: bool, drained: &Drained) -> String {
+fn conclusion(node: &str, is_ready: bool, drained: &Drained, may_stop: bool) -> String {
     let mut text = String::new();
     if !is_ready {
         text += &paragraph("Warning: ", "The node is not Ready, so its pods stay Terminating until it is back.");
@@ -151,7 +170,11 @@ fn conclusion(node: &str, is_ready: bool, drained: &Drained) -> String {
         let pods: Vec<String> = drained.newcomers.iter().map(Evicted::to_string).collect();
         text += &paragraph("Warning: ", &format!("Pods have come to the node despite the cordon: {}.", names(&pods)));
     }
-    text += &format!("Node {node} is drained. Reboot or service its machine, and then run:\n");
+    text += &format!("Node {node} is drained. ");
+    if !may_stop {
+        text += &format!("Wait until `barque drain {node} --dry-run` lets its machine stop.\n");
+    }
+    text += "Reboot or service its machine, and then run:\n";
     text + &format!("  kubectl uncordon {node}\n  barque rebalance\n")
 }
 

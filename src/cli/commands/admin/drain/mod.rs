@@ -3,6 +3,7 @@
 
 pub(crate) mod command;
 mod evictions;
+mod readiness;
 mod turns;
 
 use std::fmt;
@@ -10,10 +11,10 @@ use std::time::Duration;
 
 use client::Client;
 pub use evictions::{Drained, Patience, run};
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use maintenance_model::stop::{self, Action, Stop, Volume};
 use objects::pod_phase;
-use placement::claims::replicas;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -54,52 +55,36 @@ impl Evicted {
     }
 }
 
-/// Reads what the node has.
+/// Reads what a node has that leaves the cluster.
 pub async fn survey(client: &Client, node: &str) -> Result<Workloads, Error> {
-    let volumes = Volumes::fetch(client).await?;
-    let mut found = classify(node, &pods(client, node).await?, &volumes.all);
-    for volume in volumes.all.iter().filter(|volume| has_last_copy(node, volume, &volumes)) {
-        found.losses.push(format!("the last good copy of {}", describe(volume)));
-        found.last_copies.extend(volume.metadata.name.clone());
-    }
-    Ok(found)
+    let volumes = Volumes::fetch(client).await?.stop_facts();
+    Ok(classify(&pods(client, node).await?, lost_volumes(node, volumes)))
 }
 
 /// Waits until other nodes have taken over the replicated volumes of a drained node, except those that are `given_up`.
 pub async fn await_takeovers(client: &Client, node: &str, given_up: &[String], timeout: Duration) -> Result<(), Error> {
     let end = Instant::now() + timeout;
     loop {
-        let volumes = Volumes::fetch(client).await?;
-        let is_needed = |volume: &&PersistentVolume| {
-            replicas::active(volume).is_some_and(|it| it.record.primary.node == node)
-                || has_last_copy(node, volume, &volumes)
-        };
-        let mut left = volumes.all.iter().filter(is_needed);
-        let Some(volume) = left.find(|it| !given_up.iter().any(|name| it.metadata.name.as_ref() == Some(name))) else {
-            return Ok(());
-        };
+        let mut volumes = Volumes::fetch(client).await?.stop_facts();
+        volumes.retain(|volume| volume.is_replicated() && !given_up.contains(&volume.name));
+        let served = volumes.iter().find(|volume| volume.has_primary_on(node)).cloned();
+        let Some(volume) = served.or_else(|| lost_volumes(node, volumes).pop()) else { return Ok(()) };
         if Instant::now() >= end {
             let remedy = "see `barque volume list`, and uncordon the node with its other copy";
-            return Err(Error::Failed(format!("no other node has taken over {}: {remedy}", describe(volume))));
+            return Err(Error::Failed(format!("no other node has taken over {}: {remedy}", describe(&volume))));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether a node has a replica of a volume, and the other one is not known to work and to be current.
-fn has_last_copy(node: &str, volume: &PersistentVolume, volumes: &Volumes) -> bool {
-    let Some(found) = replicas::active(volume).filter(|it| it.record.replica(node).is_some()) else { return false };
-    let (record, is_primary) = (&found.record, found.record.primary.node == node);
-    let other = if is_primary { &record.secondary.node } else { &record.primary.node };
-    let report = found.reports.get(other).filter(|it| it.failure.is_none() && volumes.ready.contains(other));
-    !report.is_some_and(|report| if is_primary { record.has_current_secondary() } else { report.is_published })
+/// Returns the volumes whose data would leave the cluster with a node.
+fn lost_volumes(node: &str, volumes: Vec<Volume>) -> Vec<Volume> {
+    let cluster = stop::Cluster { volumes, ..stop::Cluster::default() };
+    stop::decide(&cluster, &Stop::new(Action::Leave, None, Some(node))).lost_volumes
 }
 
-fn describe(volume: &PersistentVolume) -> String {
-    let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone()).unwrap_or_default();
-    let [volume, namespace, name] =
-        [&volume.metadata.name, &claim.namespace, &claim.name].map(|text| text.as_deref().unwrap_or_default());
-    format!("volume {volume} of claim {namespace}/{name}")
+fn describe(volume: &Volume) -> String {
+    format!("volume {} of claim {}", volume.name, volume.claim)
 }
 
 fn controller(pod: &Pod) -> Option<&OwnerReference> {
@@ -120,7 +105,7 @@ fn is_ending(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some() || phase.is_some_and(pod_phase::is_terminal)
 }
 
-fn classify(node: &str, pods: &[Pod], volumes: &[PersistentVolume]) -> Workloads {
+fn classify(pods: &[Pod], lost_volumes: Vec<Volume>) -> Workloads {
     let mut found = Workloads::default();
     for pod in pods.iter().filter(|pod| !is_daemon(pod)) {
         if is_unmanaged(pod) && !is_ending(pod) {
@@ -128,25 +113,15 @@ fn classify(node: &str, pods: &[Pod], volumes: &[PersistentVolume]) -> Workloads
         }
         found.evicted.push(Evicted::of(pod));
     }
-    for volume in
-        volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none() && is_only_on(volume, node))
-    {
-        if volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_some()) && replicas::active(volume).is_none() {
-            found.losses.push(format!("local {}", describe(volume)));
+    for volume in lost_volumes {
+        if volume.is_replicated() {
+            found.losses.push(format!("the last good copy of {}", describe(&volume)));
+            found.last_copies.push(volume.name);
+        } else {
+            found.losses.push(format!("local {}", describe(&volume)));
         }
     }
     found
-}
-
-/// Whether the volume's node affinity admits only this node. That holds for Barque's volumes and for those made by hand.
-fn is_only_on(volume: &PersistentVolume, node: &str) -> bool {
-    let required = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
-    let terms = required.map_or(&[][..], |selector| &selector.node_selector_terms);
-    !terms.is_empty()
-        && terms.iter().all(|term| {
-            let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
-            requirements.any(|it| it.operator == "In" && it.values.as_deref().is_some_and(|values| values == [node]))
-        })
 }
 
 /// Deletes the pods of a node whose containers are gone, without waiting for its agent.
@@ -167,6 +142,9 @@ async fn pods(client: &Client, node: &str) -> Result<Vec<Pod>, client::Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use k8s_openapi::api::core::v1::PersistentVolume;
     use serde_json::Value;
 
     use super::*;
@@ -183,7 +161,7 @@ mod tests {
             (Value::Null, "Succeeded", (1, 0)),
         ] {
             let pod = json!({"metadata": {"name": "p", "ownerReferences": owners}, "status": {"phase": phase}});
-            let found = classify("n1", &[views::from_value(pod.clone()).unwrap()], &[]);
+            let found = classify(&[views::from_value(pod.clone()).unwrap()], Vec::new());
             assert_eq!((found.evicted.len(), found.losses.len()), expected, "{pod}");
         }
     }
@@ -201,7 +179,8 @@ mod tests {
                 json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": nodes}]});
             let spec = json!({"claimRef": claim, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
             let volume = views::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap();
-            let losses = classify("n1", &[], &[volume, PersistentVolume::default()]).losses;
+            let volumes = Volumes { all: vec![volume, PersistentVolume::default()], ready: BTreeSet::new() };
+            let losses = classify(&[], lost_volumes("n1", volumes.stop_facts())).losses;
             assert_eq!(losses, if is_lost { &["local volume v of claim shop/db"][..] } else { &[] }, "{nodes}");
         }
     }

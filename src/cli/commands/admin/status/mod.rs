@@ -215,7 +215,8 @@ async fn settled_observation(client: &Client, first: Survey) -> Result<Observati
     Ok(first)
 }
 
-fn observation_of(masters: Vec<survey::View>) -> Observation {
+/// Decodes the views of the masters.
+pub fn observation_of(masters: Vec<survey::View>) -> Observation {
     Observation::new(Survey { masters, others: Vec::new() }, base::clock::now())
 }
 

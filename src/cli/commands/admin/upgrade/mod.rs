@@ -10,14 +10,16 @@ mod table;
 use std::time::Duration;
 
 use client::{Address, Call, Client};
+use health::stop_facts;
 use k8s_openapi::api::core::v1;
+use maintenance_model::stop::{self, Action, Stop};
 use objects::CompactSort;
 use serde_json::{Value, json};
 
 use crate::admin::{leader, quorum, status};
 use crate::args::{AdministratorOptions, Output, UpgradeArgs, UpgradeCommand};
 use crate::{Error, kubeconfig};
-use plan::{Cluster, Master, Node, Release};
+use plan::{Cluster, Master, Node, Release, Step};
 use policies::Policies;
 
 /// How long one master may take to name its release.
@@ -28,6 +30,7 @@ const VERSION_MARK: &str = "+barque.";
 /// Shows the next step, or finishes the upgrade.
 pub async fn run(args: UpgradeArgs) -> Result<(), Error> {
     match args.command {
+        UpgradeCommand::Apply(args) => Box::pin(super::maintenance::apply::run(args)).await,
         UpgradeCommand::Check(options) => check(options).await,
         UpgradeCommand::Finish(options) => finish(options).await,
     }
@@ -39,8 +42,11 @@ fn own() -> Release {
 
 async fn check(options: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
-    let (cluster, own) = (look(&client).await?, own());
-    let (obstacles, policies) = (cluster.obstacles(&own), policies(&client, &cluster).await?);
+    let (cluster, facts) = look(&client).await?;
+    let own = own();
+    let obstacles = obstacles_to_restart(&cluster, &facts, &own);
+    let outages = outages_of_next_step(&cluster, &facts, &own);
+    let policies = policies(&client, &cluster).await?;
     let nodes: Vec<v1::Node> =
         if cluster.quorum { Box::pin(list(&client, "/api/v1/nodes")).await? } else { Vec::new() };
     let mismatches = Box::pin(mismatches(&client, &cluster, &nodes)).await?;
@@ -50,7 +56,7 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
             let next = cluster.next(&own);
             println!(
                 "{}",
-                json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles,
+                json!({"release": own, "cluster": cluster, "next": next, "obstacles": obstacles, "outages": outages,
                     "networkPolicies": policies, "runtimeHandlerMismatches": mismatches,
                     "nodesWithoutPortAddresses": unpublished})
             );
@@ -60,7 +66,7 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
             policies.before_finish(),
             handlers::render(&mismatches),
             ports::render(&unpublished),
-            table::render(&cluster, &own, &obstacles)
+            table::render(&cluster, &own, &obstacles, &outages)
         ),
     }
     match obstacles.len() {
@@ -72,12 +78,25 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
     }
 }
 
+/// Why no master may be restarted with the release. The administrator may pick any, so the decision names none.
+fn obstacles_to_restart(cluster: &Cluster, facts: &stop::Cluster, own: &Release) -> Vec<String> {
+    let verdict = stop::decide(facts, &Stop::new(Action::Restart, None, None));
+    cluster.incompatibility(own).into_iter().chain(verdict.obstacles.iter().map(ToString::to_string)).collect()
+}
+
+fn outages_of_next_step(cluster: &Cluster, facts: &stop::Cluster, own: &Release) -> Vec<String> {
+    let Step::Master(name) = cluster.next(own) else { return Vec::new() };
+    let verdict = stop::decide(facts, &Stop::new(Action::Restart, Some(&name), None));
+    verdict.outages.iter().map(ToString::to_string).collect()
+}
+
 async fn finish(options: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::certain_places(options.kubeconfig)?)?;
     quorum::require(&client).await?;
-    let (cluster, own) = (look(&client).await?, own());
-    if cluster.level > own.level {
-        return Err(Error::Upgrade(cluster.obstacles(&own).join(" ")));
+    let (cluster, _) = look(&client).await?;
+    let own = own();
+    if let Some(reason) = cluster.incompatibility(&own) {
+        return Err(Error::Upgrade(reason));
     }
     // A leader of an older release does not know the request.
     let lacks = |master: &&Master| master.role == "leader" && master.release.level < own.level;
@@ -144,8 +163,8 @@ async fn list<T: views::View>(client: &Client, path: &str) -> Result<Vec<T>, Err
     views::items(&list).map_err(|error| Error::Upgrade(format!("failed to decode {path}: {error}")))
 }
 
-/// The cluster as its masters describe it.
-async fn look(client: &Client) -> Result<Cluster, Error> {
+/// The cluster as its masters describe it, for the plan and for the stop decision.
+async fn look(client: &Client) -> Result<(Cluster, stop::Cluster), Error> {
     let views = status::masters(client).await?;
     let Some(best) = status::best(&views) else {
         let reasons: Vec<String> = views.into_iter().filter_map(|(_, _, view)| view.err()).collect();
@@ -168,9 +187,9 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         });
     }
     masters.compact_sort_by(|one, other| one.name.cmp(&other.name));
-    // With long timers a leader reports a quorum for many seconds after losing it.
-    let quorum = best["quorum"] == true && status::missing_quorum(views.clone()).is_none();
-    // Without one nodes cannot be listed, and only the masters matter.
+    let facts = stop_facts::from_observation(&status::observation_of(views.clone()));
+    let quorum = facts.has_quorum;
+    // Without a quorum nodes cannot be listed, and only the masters matter.
     let nodes = if quorum { quorum::guard(client, client.list("/api/v1/nodes")).await? } else { Value::Null };
     let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice).iter().map(|node| Node {
         name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
@@ -180,7 +199,8 @@ async fn look(client: &Client) -> Result<Cluster, Error> {
         policy_problem: policies::reported_problem(&node["status"]),
     });
     let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
-    Ok(Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits: downgrade_limits(best, level) })
+    let downgrade_limits = downgrade_limits(best, level);
+    Ok((Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits }, facts))
 }
 
 /// What excludes earlier releases although they know the cluster's level, by a master's status.

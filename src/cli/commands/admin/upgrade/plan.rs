@@ -1,11 +1,7 @@
-//! The plan of an upgrade: which master or node is next, and what is in the way. Pure.
+//! The plan of an upgrade: which master or node is next. Pure.
 
 use objects::CompactSort;
 use serde::Serialize;
-
-/// Most entries that a master may lack before another one is restarted: what a busy leader writes within about one
-/// heartbeat.
-const LAG_MAX: u64 = 128;
 
 /// A release, and the newest level of the cluster that it knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -114,32 +110,15 @@ impl Cluster {
         }
     }
 
-    /// Why no master may be restarted now, or none with `release` at all.
-    pub fn obstacles(&self, release: &Release) -> Vec<String> {
-        let mut found = Vec::new();
-        if self.level > release.level {
-            found.push(format!(
-                "The cluster is at level {}, but this release only supports up to {}: use a newer release.",
-                self.level, release.level
-            ));
+    /// Why `release` cannot run in this cluster at all.
+    pub fn incompatibility(&self, release: &Release) -> Option<String> {
+        if self.level <= release.level {
+            return None;
         }
-        if !self.quorum {
-            found.push("There is no leader with a quorum: wait for one, or see `barque status`.".to_owned());
-        }
-        // The second of two masters gets no vote.
-        let waits_for_vote = |master: &&Master| master.role == "learner" && self.masters.len() > 2;
-        for master in &self.masters {
-            let name = &master.name;
-            if master.role == "unreachable" {
-                found.push(format!("Master {name} is unreachable: start it, or join another master under its name if it is permanently lost."));
-            } else if master.lag > LAG_MAX {
-                let lag = master.lag;
-                found.push(format!("Master {name} is {lag} log entries behind: wait until it has caught up."));
-            } else if waits_for_vote(&master) {
-                found.push(format!("Master {name} is still a learner: wait until it is a voter."));
-            }
-        }
-        found
+        Some(format!(
+            "The cluster is at level {}, but this release only supports up to {}: use a newer release.",
+            self.level, release.level
+        ))
     }
 }
 
@@ -198,7 +177,7 @@ mod tests {
         assert_eq!(next(["1.1", "1.1", "1.1"], ["1.1", "1"]), Step::Node("n2".into()));
         assert_eq!(next(["1.1", "1.1", "1.1"], ["1.1", "1.1"]), Step::Done);
         let upgraded = cluster(["1.1", "1.1", "1.1"], ["1.1", "1.1"]);
-        assert!(upgraded.obstacles(&release("1", 1)).is_empty(), "the way back stays open");
+        assert!(upgraded.incompatibility(&release("1", 1)).is_none(), "the way back stays open");
     }
 
     #[test]
@@ -221,23 +200,8 @@ mod tests {
     }
 
     #[test]
-    fn no_master_is_restarted_while_another_is_down_or_lagging() {
-        let two = release("2", 2);
-        let with = |change: fn(&mut Cluster)| {
-            let mut cluster = cluster(["1", "1", "1"], ["1", "1"]);
-            change(&mut cluster);
-            cluster.obstacles(&two).join(" ")
-        };
-        assert_eq!(with(|_| ()), "");
-        assert!(with(|cluster| cluster.masters[1].role = "unreachable".into()).contains("m2 is unreachable"));
-        assert!(with(|cluster| cluster.masters[2].lag = 5_000).contains("m3 is 5000 log entries behind"));
-        assert!(with(|cluster| cluster.masters[2].role = "learner".into()).contains("m3 is still a learner"));
-        assert!(with(|cluster| cluster.quorum = false).contains("no leader"));
-        assert!(with(|cluster| cluster.level = 3).contains("use a newer release"));
-        let pair = |cluster: &mut Cluster| {
-            cluster.masters.truncate(2);
-            cluster.masters[1].role = "learner".into();
-        };
-        assert_eq!(with(pair), "", "the second of two masters never gets a vote");
+    fn release_below_the_level_of_the_cluster_is_incompatible() {
+        let finished = Cluster { level: 2, ..cluster(["2", "2", "2"], ["2", "2"]) };
+        assert!(finished.incompatibility(&release("1", 1)).unwrap().contains("use a newer release"));
     }
 }

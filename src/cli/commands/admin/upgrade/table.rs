@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::plan::{Cluster, Release, Step};
 
 /// The masters and nodes with their releases, what is in the way, and the next step.
-pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String]) -> String {
+pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String], outages: &[String]) -> String {
     let mut out = String::new();
     let version = own.version.as_deref().unwrap_or_default();
     // Writing to a string cannot fail.
@@ -43,9 +43,27 @@ pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String]) -> String 
         let _ = writeln!(out, "! {obstacle}");
     }
     if obstacles.is_empty() {
+        for outage in outages {
+            let _ = writeln!(out, "{outage}");
+        }
         let _ = writeln!(out, "Next: {}", next(cluster, own));
+        out.push_str(shortcut(cluster, own));
     }
     out
+}
+
+/// A line about `barque upgrade apply`, if the cluster's level allows that command.
+fn shortcut(cluster: &Cluster, own: &Release) -> &'static str {
+    if cluster.level < state::level::MAINTENANCE {
+        return "";
+    }
+    match cluster.next(own) {
+        Step::Master(_) | Step::Node(_) => {
+            "Or upgrade all machines with one command: barque upgrade apply PACKAGE...\n"
+        }
+        Step::Finish => "",
+        Step::Done => "One command upgrades all machines to another release: barque upgrade apply PACKAGE...\n",
+    }
 }
 
 fn next(cluster: &Cluster, own: &Release) -> String {
@@ -100,12 +118,16 @@ mod tests {
             }],
         };
         let own = release("0.2.0", 1);
-        let text = render(&cluster, &own, &[]);
-        assert!(text.contains("Next: install release 0.2.0 on master-1"), "{text}");
+        let text = render(&cluster, &own, &[], &["The API is down.".into()]);
+        assert!(text.contains("The API is down.\nNext: install release 0.2.0 on master-1"), "{text}");
+        assert!(!text.contains("upgrade apply"), "the level is too low: {text}");
         assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
-        let text = render(&cluster, &own, &["Master master-2 is unreachable.".into()]);
+        let text = render(&cluster, &own, &["Master master-2 is unreachable.".into()], &[]);
         assert!(text.ends_with("! Master master-2 is unreachable.\n") && !text.contains("Next"), "{text}");
-        let text = render(&cluster, &release("0.1.0", 1), &[]);
+        let text = render(&cluster, &release("0.1.0", 1), &[], &[]);
         assert!(text.contains("Next: install release 0.1.0 on master-2"), "the way back: {text}");
+        let level = state::level::MAINTENANCE;
+        let text = render(&Cluster { level, ..cluster }, &release("0.6.0", level), &[], &[]);
+        assert!(text.ends_with("one command: barque upgrade apply PACKAGE...\n"), "{text}");
     }
 }

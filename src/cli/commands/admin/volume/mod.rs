@@ -64,6 +64,12 @@ impl Volumes {
         copies
     }
 
+    /// Returns what the stop decision has to know of each local or replicated volume.
+    pub fn stop_facts(&self) -> Vec<maintenance_model::stop::Volume> {
+        let is_ready = |node: &str| self.ready.contains(node);
+        self.all.iter().filter_map(|volume| health::stop_facts::volume(volume, &is_ready)).collect()
+    }
+
     fn by_name(&self, name: &str) -> Option<&PersistentVolume> {
         self.all.iter().find(|volume| volume.metadata.name.as_deref() == Some(name))
     }
