@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use state::{Change, Stored, Token};
 use store::Store;
 use store::testing::DirectProposer;
+use testkit::Wait;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -223,10 +224,9 @@ impl Site {
 
     /// Waits for a condition, at most for three virtual hours.
     pub async fn wait_until(&self, condition: impl Fn() -> bool) {
-        let end = Instant::now() + Duration::from_secs(3 * 3600);
-        while !condition() {
-            assert!(Instant::now() < end, "timed out with {:#?}", self.operation());
-            tokio::time::sleep(Duration::from_millis(500)).await;
+        let wait = Wait::new("a condition").within(Duration::from_secs(3 * 3600)).every(Duration::from_millis(250));
+        if let Err(timeout) = wait.poll_async(async || condition()).await {
+            panic!("{timeout}: {:#?}", self.operation());
         }
     }
 
