@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::cluster::Serving;
+use crate::exclusions::{self, Exclusive};
 use crate::{level, memory};
 use token::{check, unauthorized, use_up};
 
@@ -152,6 +153,10 @@ impl Request {
             JoinRole::Master => {
                 level::check_joining(&serving.store.current(), self.level)?;
                 memory::check_joining(&serving.store.current(), self.state_bytes_max)?;
+                // A member repeats a request whose answer was lost.
+                if serving.consensus.status().members.iter().all(|member| member.id != self.id) {
+                    exclusions::check(&serving.store.shared(), &serving.id, Exclusive::AddMaster)?;
+                }
                 Ok(json!({"cluster": serving.id, "id": self.id}))
             }
         }

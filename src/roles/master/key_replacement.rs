@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::authorities::{Authorities, Message};
+use crate::exclusions::{self, Exclusive};
 
 /// The most attempts to re-encrypt the keys when others change them meanwhile.
 const ATTEMPTS: u32 = 5;
@@ -35,6 +36,8 @@ pub struct Replacement {
     pub authorities: Arc<Authorities>,
     pub consensus: Arc<Consensus>,
     pub store: Store,
+    /// The id of the cluster, with its epoch.
+    pub cluster: String,
 }
 
 impl Replacement {
@@ -59,6 +62,7 @@ impl Replacement {
             check_removals(&state)?;
             return Ok(json!({"replacing": true}));
         }
+        exclusions::check(&state, &self.cluster, Exclusive::ReplaceKeys)?;
         let authority = self.authorities.authority();
         // Always another one: that of an interrupted attempt may lie on the disk of a master that was removed since.
         let next = authority.next_generation().map_err(Status::internal)?;

@@ -15,12 +15,14 @@ use store::{FencedStore, Store};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use crate::exclusions::{self, Exclusive};
+
 /// Starts a new cluster at the newest level; does nothing in any other. The leader calls it before its controllers start,
 /// so no master is ready and no join token exists until the level is recorded. Retries until it is cancelled.
 pub async fn initialize(consensus: &Consensus, store: &Store) {
     let mut backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(5));
     while is_new(&store.current()) {
-        match raise(consensus, store, state::level::known()).await {
+        match raise_from(consensus, store, state::level::known(), |_| Ok(())).await {
             Ok(_) => return,
             Err(status) => warn!(error = %status.message, "failed to record the level of the new cluster, retrying"),
         }
@@ -33,9 +35,19 @@ fn is_new(state: &State) -> bool {
     [Network::key(), Key::new("namespaces", "", "kube-system")].iter().all(|key| state.get(key).is_none())
 }
 
-/// Raises the cluster to a level, if this master leads and all others know the level. A cluster that has it already is no
-/// error.
-pub async fn raise(consensus: &Consensus, store: &Store, wanted: u32) -> Result<Value, Status> {
+/// Raises the cluster to a level, if this master leads, all others know the level, and no upgrade is under way. A cluster
+/// that has the level already is no error. `cluster` is the id with the epoch.
+pub async fn raise(consensus: &Consensus, store: &Store, cluster: &str, wanted: u32) -> Result<Value, Status> {
+    raise_from(consensus, store, wanted, |state| exclusions::check(state, cluster, Exclusive::RaiseLevel)).await
+}
+
+/// Raises the level from a state that passes `check`.
+async fn raise_from(
+    consensus: &Consensus,
+    store: &Store,
+    wanted: u32,
+    check: impl FnOnce(&State) -> Result<(), Status>,
+) -> Result<Value, Status> {
     let Leadership::Leader { token } = *consensus.leadership().borrow() else {
         return Err(Status::unavailable("this master is not the leader: send the request to the leader"));
     };
@@ -44,14 +56,14 @@ pub async fn raise(consensus: &Consensus, store: &Store, wanted: u32) -> Result<
     let state = store.fresh(deadline).await.map_err(unavailable)?;
     let before = state.level();
     if before < wanted {
+        check(&state)?;
         let record = level::record(wanted, &base::random::uid(), base::clock::now()).map_err(Status::internal)?;
         let key = level::record_key();
-        let unchanged = match state.get(&key) {
-            Some(record) => Precondition::Unchanged { key: key.clone(), revision: record.revision },
-            None => Precondition::Absent(key.clone()),
-        };
+        // An upgrade that starts meanwhile has checked its release against the former level.
+        let preconditions =
+            vec![unchanged(&state, key.clone()), unchanged(&state, maintenance::records::operation_key())];
         let fenced = FencedStore::new(store.clone(), token);
-        let raise = fenced.transact(vec![unchanged], vec![Change::Put { key, object: Arc::new(record) }]);
+        let raise = fenced.transact(preconditions, vec![Change::Put { key, object: Arc::new(record) }]);
         let raised = consensus.if_all_know(wanted, raise).await.map_err(|error| match error {
             consensus::Error::Refused(reason) => Status::new(409, "Conflict", reason),
             error => Status::unavailable(error.to_string()),
@@ -60,6 +72,13 @@ pub async fn raise(consensus: &Consensus, store: &Store, wanted: u32) -> Result<
         info!(from = before, to = wanted, "raised cluster level");
     }
     Ok(json!({"level": before.max(wanted), "before": before}))
+}
+
+fn unchanged(state: &State, key: Key) -> Precondition {
+    match state.get(&key) {
+        Some(record) => Precondition::Unchanged { key, revision: record.revision },
+        None => Precondition::Absent(key),
+    }
 }
 
 /// Checks whether a master may join by the newest level that it knows; 0 from a release that does not name it.

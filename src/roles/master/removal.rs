@@ -10,8 +10,16 @@ use state::{Change, Precondition, Refusal};
 use store::{FencedStore, Store};
 use tokio::time::Instant;
 
+use crate::exclusions::{self, Exclusive};
+
 /// Removes the master of this name or id for good, or only says whether that is possible. A request by id may be repeated.
-pub async fn remove(consensus: &Consensus, store: &Store, name: &str, dry_run: bool) -> Result<Value, Status> {
+pub async fn remove(
+    consensus: &Consensus,
+    store: &Store,
+    cluster: &str,
+    name: &str,
+    dry_run: bool,
+) -> Result<Value, Status> {
     let Leadership::Leader { token } = *consensus.leadership().borrow() else {
         return Err(Status::unavailable("this master is not the leader: send the request to the leader"));
     };
@@ -25,6 +33,7 @@ pub async fn remove(consensus: &Consensus, store: &Store, name: &str, dry_run: b
         return Ok(answer(&members, name, id));
     }
     let MemberStatus { id, name, .. } = find(&members, name)?;
+    exclusions::check(&store.shared(), cluster, Exclusive::RemoveMaster)?;
     let store = FencedStore::new(store.clone(), token);
     let record = async {
         let failed =

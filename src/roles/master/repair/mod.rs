@@ -30,9 +30,13 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 /// Interval in which the progress of this master is stored.
 const STORE_EVERY: Duration = Duration::from_secs(30);
 
-/// What consensus needs to decide whether a state that differs is damage.
-pub fn options(dir: &Path) -> RepairOptions {
-    RepairOptions { last_known: RepairFile::load(dir).last_known, ..RepairOptions::default() }
+/// What consensus needs to decide whether a state that differs is damage. `cluster` is the id with the epoch.
+pub fn options(dir: &Path, cluster: String) -> RepairOptions {
+    let is_on_trial = move |state: &state::State| {
+        let Some(operation) = maintenance::records::operation(state, &cluster) else { return false };
+        operation.is_on_trial() && operation.release.as_deref() == Some(versions::release())
+    };
+    RepairOptions { last_known: RepairFile::load(dir).last_known, is_on_trial: Arc::new(is_on_trial) }
 }
 
 /// Replaces the data of a stopped master, if `error` says that it is damaged. Does nothing once it is `stopping`.
