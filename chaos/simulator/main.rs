@@ -18,6 +18,7 @@ mod images;
 mod invariants;
 mod liveness;
 mod machine;
+mod maintenance;
 mod network;
 mod operator;
 mod outcome;
@@ -153,6 +154,18 @@ enum Command {
         #[arg(long)]
         plant: Option<images::Bug>,
     },
+    /// Run seeds of rolling reboots and upgrades
+    Maintenance {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// How many seeds to run; a single one prints its trace
+        #[arg(long, default_value_t = 5_000)]
+        seeds: u64,
+        /// Plant a bug, which the seeds should find
+        #[arg(long)]
+        plant: Option<maintenance::Bug>,
+    },
     #[command(hide = true)]
     Child { trace: Detail },
 }
@@ -179,6 +192,7 @@ fn main() -> ExitCode {
         Command::Backups { from, seeds } => Ok(backups::search(from, seeds)),
         Command::Replicas { from, seeds, plant } => Ok(replicas::search(from, seeds, plant)),
         Command::Images { from, seeds, plant } => Ok(images::search(from, seeds, plant)),
+        Command::Maintenance { from, seeds, plant } => Ok(maintenance::search(from, seeds, plant)),
         Command::Child { trace } => child::serve(trace).map(|()| true),
     };
     match passed {
