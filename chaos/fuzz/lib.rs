@@ -8,6 +8,7 @@ mod discovery;
 mod headers;
 mod id_tokens;
 mod image_archives;
+mod packages;
 mod patches;
 mod reviews;
 mod texts;
@@ -53,6 +54,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "token", samples: wire::TOKEN, run: wire::token },
     Target { name: "signing-request", samples: wire::SIGNING_REQUEST, run: wire::signing_request },
     Target { name: "image-archive", samples: image_archives::MEMBERS, run: image_archives::archive },
+    Target { name: "package", samples: packages::EDITS, run: packages::package },
     Target { name: "admission-review", samples: reviews::ADMISSION, run: reviews::admission },
     Target { name: "conversion-review", samples: reviews::CONVERSION, run: reviews::conversion },
     Target { name: "discovery", samples: discovery::DISCOVERY, run: discovery::discovery },

@@ -39,15 +39,27 @@ impl Compression {
     /// # Errors
     /// If memory is short.
     pub fn decompress<'a>(self, input: Box<dyn Read + 'a>) -> io::Result<Box<dyn Read + 'a>> {
+        self.decompress_within(input, WINDOW_LOG_MAX)
+    }
+
+    /// As [`Self::decompress`], but reading fails if the data needs a window of more than 2^`window_log_max` bytes.
+    ///
+    /// # Errors
+    /// If memory is short.
+    pub fn decompress_within<'a>(
+        self,
+        input: Box<dyn Read + 'a>,
+        window_log_max: u32,
+    ) -> io::Result<Box<dyn Read + 'a>> {
         let input = BufReader::with_capacity(BUFFER_BYTES, input);
         Ok(match self {
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
             Self::Zstd => {
                 let mut decoder = zstd::Decoder::with_buffer(input)?;
-                decoder.window_log_max(WINDOW_LOG_MAX)?;
+                decoder.window_log_max(window_log_max)?;
                 Box::new(decoder)
             }
-            Self::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(input, true, 1 << (WINDOW_LOG_MAX - 10))),
+            Self::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(input, true, 1 << (window_log_max - 10))),
             Self::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(input)),
         })
     }

@@ -18,7 +18,7 @@ mod error;
 mod examine;
 mod files;
 mod image;
-mod members;
+pub mod members;
 mod oci;
 mod package;
 #[cfg(test)]

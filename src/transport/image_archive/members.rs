@@ -17,7 +17,7 @@ const EXTENSIONS_MAX: usize = 4;
 const PATH_BYTES_MAX: usize = 4096;
 
 #[derive(Debug)]
-pub(crate) struct Member {
+pub struct Member {
     pub path: String,
     pub kind: Kind,
     /// The size of the content that follows the header, without padding.
@@ -25,7 +25,7 @@ pub(crate) struct Member {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     File,
     /// The target is relative to the link's directory.
     SymbolicLink(String),
@@ -43,7 +43,10 @@ struct Overrides {
 }
 
 /// Reads up to the content of the next member. Returns `None` at the archive's end marker.
-pub(crate) fn read_header(input: &mut impl Read) -> Result<Option<Member>, Error> {
+///
+/// # Errors
+/// [`Error::Read`], [`Error::Truncated`] and [`Error::NotTar`].
+pub fn read_header(input: &mut impl Read) -> Result<Option<Member>, Error> {
     let mut overrides = Overrides::default();
     for _ in 0..=EXTENSIONS_MAX {
         let mut header = Header::new_old();
@@ -150,7 +153,7 @@ pub(crate) fn skip(input: &mut impl Read, bytes: u64) -> Result<(), Error> {
 }
 
 /// How many bytes follow content of this size, up to the next header.
-pub(crate) fn padding(size: u64) -> u64 {
+pub fn padding(size: u64) -> u64 {
     size.next_multiple_of(BLOCK_BYTES as u64) - size
 }
 
@@ -184,7 +187,7 @@ pub(crate) fn write_end(output: &mut impl Write) -> Result<(), Error> {
 }
 
 /// `path` relative to the archive's root, without `.` and `..`. Returns `None` if it leaves the archive.
-pub(crate) fn normalize(path: &str) -> Option<String> {
+pub fn normalize(path: &str) -> Option<String> {
     if path.starts_with('/') {
         return None;
     }
