@@ -8,6 +8,7 @@ mod control_plane;
 mod deployed;
 mod insight;
 mod kubectl;
+mod maintenance;
 mod moves;
 mod overload;
 mod streams;

@@ -5,7 +5,7 @@ mod former_users;
 mod id_tokens;
 mod login;
 mod members;
-mod person;
+pub mod person;
 mod provider_differences;
 mod proxies;
 mod reauthentication;
