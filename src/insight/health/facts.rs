@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use state::damage::Damage;
 
 use crate::capacity::{self, describe_capacity};
-use crate::maintenance::MaintenanceFacts;
+use crate::maintenance::{MaintenanceFacts, OperationFacts};
 
 /// A member that has not answered for this long counts as unreachable; masters ping each other twice a second.
 const CONTACT_MS_MAX: u64 = 2_000;
@@ -87,6 +87,27 @@ pub struct Facts {
     pub level: LevelFacts,
     /// The rolling reboots and upgrades.
     pub maintenance: MaintenanceFacts,
+}
+
+impl Facts {
+    /// The operation that stops machines now. Each of its steps has a deadline, so it explains no outage for long.
+    pub fn advancing_operation(&self) -> Option<&OperationFacts> {
+        self.maintenance.operation.as_ref().filter(|operation| operation.is_advancing())
+    }
+
+    /// Whether an advancing operation works on a master, and all other masters are reachable.
+    pub fn are_masters_down_as_planned(&self) -> bool {
+        let Some(operation) = self.advancing_operation() else { return false };
+        let mut down = self.members.iter().filter(|member| !member.is_connected());
+        !operation.stopped_masters.is_empty() && down.all(|member| operation.stopped_masters.contains(&member.name))
+    }
+
+    /// Whether an advancing operation works on nodes, and all other nodes are Ready.
+    pub fn are_nodes_down_as_planned(&self) -> bool {
+        let Some(operation) = self.advancing_operation() else { return false };
+        let mut down = self.nodes.iter().filter(|node| !node.ready);
+        !operation.stopped_nodes.is_empty() && down.all(|node| operation.stopped_nodes.contains(&node.name))
+    }
 }
 
 /// The notifications of a cluster, as one master sees them. No field has a part of a URL.

@@ -1,9 +1,7 @@
-//! The facts about rolling reboots and upgrades in a master's status, and which outages they explain. Pure.
+//! The facts about rolling reboots and upgrades in a master's status.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::facts::Facts;
 
 /// For how long an upgrade that was taken back is reported, unless another operation follows it.
 const RETURN_SHOWN_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(12);
@@ -72,26 +70,5 @@ impl OperationFacts {
     pub fn has_returned_lately(&self, now: Timestamp) -> bool {
         let is_recent = self.ended_at.is_some_and(|ended_at| now.duration_since(ended_at) < RETURN_SHOWN_FOR);
         self.state == OperationState::Returned && is_recent
-    }
-}
-
-impl Facts {
-    /// The operation that stops machines now. Each of its steps has a deadline, so it explains no outage for long.
-    pub fn advancing_operation(&self) -> Option<&OperationFacts> {
-        self.maintenance.operation.as_ref().filter(|operation| operation.is_advancing())
-    }
-
-    /// Whether an advancing operation works on a master, and all other masters are reachable.
-    pub fn are_masters_down_as_planned(&self) -> bool {
-        let Some(operation) = self.advancing_operation() else { return false };
-        let mut down = self.members.iter().filter(|member| !member.is_connected());
-        !operation.stopped_masters.is_empty() && down.all(|member| operation.stopped_masters.contains(&member.name))
-    }
-
-    /// Whether an advancing operation works on nodes, and all other nodes are Ready.
-    pub fn are_nodes_down_as_planned(&self) -> bool {
-        let Some(operation) = self.advancing_operation() else { return false };
-        let mut down = self.nodes.iter().filter(|node| !node.ready);
-        !operation.stopped_nodes.is_empty() && down.all(|node| operation.stopped_nodes.contains(&node.name))
     }
 }
