@@ -1,0 +1,102 @@
+//! The schedule of reboots, and its windows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use objects::schedule::{Schedule as Cron, zone};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::api::{RebootRequest, Schedule, StartOptions, State};
+use crate::record::Operation;
+use crate::text;
+
+/// While a window is open and has started nothing, the leader surveys the machines this often.
+pub const RETRY: Duration = Duration::from_secs(60);
+
+const WINDOW_SECONDS_MIN: u64 = 60;
+const WINDOW_SECONDS_MAX: u64 = 7 * 24 * 3600;
+const CRON_BYTES_MAX: usize = 256;
+
+/// The stored schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ScheduleRecord {
+    /// The cluster's id with its epoch.
+    pub cluster: String,
+    pub schedule: Schedule,
+    /// See [`schedule_problem`](crate::start::schedule_problem).
+    pub problem: Option<String>,
+    #[serde(flatten)]
+    pub unknown: BTreeMap<String, Value>,
+}
+
+/// A time in which reboots may begin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window {
+    pub opens: Timestamp,
+    pub closes: Timestamp,
+}
+
+/// Checks a new schedule.
+///
+/// # Errors
+/// What is wrong, with an example.
+pub fn validate(schedule: &Schedule, now: Timestamp) -> Result<(), String> {
+    let (cron, zone) = parse(schedule)?;
+    if !(WINDOW_SECONDS_MIN..=WINDOW_SECONDS_MAX).contains(&schedule.window_seconds) {
+        return Err("invalid length of the window: give between a minute and 7 days, as in --for 3h".to_owned());
+    }
+    match cron.next(now, &zone) {
+        Some(_) => Ok(()),
+        None => Err(invalid("there is no such date")),
+    }
+}
+
+/// Returns the window that is open, or else the next one. Of overlapping windows it is the one that opened last.
+pub fn window(schedule: &Schedule, now: Timestamp) -> Option<Window> {
+    let (cron, zone) = parse(schedule).ok()?;
+    let length = SignedDuration::from_secs(i64::try_from(schedule.window_seconds).ok()?);
+    let opens = cron.last(now.checked_sub(length).ok()?, now, &zone).or_else(|| cron.next(now, &zone))?;
+    Some(Window { opens, closes: opens.checked_add(length).ok()? })
+}
+
+/// Returns the open window if an operation may start in it now.
+///
+/// A window starts one operation, so that a machine that always asks for a reboot does not get one after another.
+pub fn due(schedule: &Schedule, last: Option<&Operation>, now: Timestamp) -> Option<Window> {
+    let window = window(schedule, now)?;
+    if now < window.opens {
+        return None;
+    }
+    let Some(last) = last else { return Some(window) };
+    let ended_at = last.ended_at?;
+    let was_served = last.window_closes.is_some() && last.started_at >= window.opens;
+    let was_cancelled = last.state() == State::Cancelled && ended_at >= window.opens;
+    (!was_served && !was_cancelled).then_some(window)
+}
+
+/// Returns the request that the schedule makes in each window.
+pub fn request(schedule: &Schedule) -> RebootRequest {
+    let options = StartOptions { allow_downtime: schedule.allow_downtime, ..StartOptions::default() };
+    RebootRequest { names: Vec::new(), all: true, if_required: true, options }
+}
+
+fn parse(schedule: &Schedule) -> Result<(Cron, TimeZone), String> {
+    if schedule.cron.len() > CRON_BYTES_MAX {
+        return Err(invalid("it is too long"));
+    }
+    if schedule.cron.starts_with("@every") {
+        return Err(invalid("@every names no time of day"));
+    }
+    let cron = Cron::parse(&schedule.cron).map_err(|reason| invalid(&reason))?;
+    let zone = zone(schedule.time_zone.as_deref().unwrap_or_default())
+        .map_err(|reason| format!("{}: use a name such as Europe/Berlin", text::line(&reason)))?;
+    Ok((cron, zone))
+}
+
+fn invalid(reason: &str) -> String {
+    format!("invalid schedule ({}): use cron's format, as in '0 3 * * sun'", text::line(reason))
+}

@@ -1,0 +1,93 @@
+//! The schedule of reboots.
+
+use super::fake::Defect;
+use super::world::{FIVE, World, assert_has};
+use crate::api::{Schedule, State};
+use crate::orders::Allowed;
+use crate::{Start, schedule, start};
+
+fn schedule_of(cron: &str, zone: Option<&str>, window_seconds: u64) -> Schedule {
+    Schedule { cron: cron.to_owned(), time_zone: zone.map(str::to_owned), window_seconds, allow_downtime: false }
+}
+
+/// Opens a window in which all machines ask for a reboot.
+fn open(world: &mut World, schedule: &Schedule) -> Start {
+    for machine in &mut world.machines {
+        machine.report.is_reboot_required = true;
+    }
+    let window = schedule::due(schedule, world.record.as_ref(), world.now()).unwrap();
+    start::scheduled(schedule, window, &world.survey(), world.record.as_ref(), world.origin())
+}
+
+#[test]
+fn invalid_schedules_are_refused() {
+    let now = World::default().now();
+    assert_eq!(schedule::validate(&schedule_of("0 3 * * sun", Some("Europe/Berlin"), 3600), now), Ok(()));
+    for (cron, zone, seconds, error) in [
+        ("0 3 * *", None, 3600, "5 fields"),
+        ("0 3 30 2 *", None, 3600, "no such date"),
+        ("@every 1h", None, 3600, "time of day"),
+        ("0 3 * * sun", Some("Mars/Base"), 3600, "unknown time zone"),
+        ("0 3 * * sun", None, 0, "length"),
+        ("0 3 * * sun", None, u64::MAX, "length"),
+    ] {
+        assert_has(schedule::validate(&schedule_of(cron, zone, seconds), now).err().as_ref(), error);
+    }
+}
+
+#[test]
+fn window_follows_its_time_zone_and_excludes_its_end() {
+    let schedule = schedule_of("0 3 * * sun", Some("Europe/Berlin"), 3 * 3600);
+    for (now, opens, is_open) in [
+        ("2027-01-03T01:59:59Z", "2027-01-03T02:00:00Z", false),
+        ("2027-01-03T02:00:00Z", "2027-01-03T02:00:00Z", true),
+        ("2027-01-03T04:59:59Z", "2027-01-03T02:00:00Z", true),
+        ("2027-01-03T05:00:00Z", "2027-01-10T02:00:00Z", false),
+        ("2027-07-01T00:00:00Z", "2027-07-04T01:00:00Z", false),
+    ] {
+        let now = now.parse().unwrap();
+        assert_eq!(schedule::window(&schedule, now).unwrap().opens.to_string(), opens);
+        assert_eq!(schedule::due(&schedule, None, now).is_some(), is_open, "{now}");
+    }
+}
+
+#[test]
+fn no_reboot_begins_after_the_window_has_closed() {
+    for seconds in 60..200 {
+        let mut world = World::new(FIVE);
+        let start = open(&mut world, &schedule_of("0 0 * * *", None, seconds));
+        world.start(start);
+        world.run_for(seconds - 1);
+        let stops = world.stops.len();
+        assert_has(world.finish(State::Succeeded).machines[4].note.as_ref(), "window has closed");
+        assert_eq!(world.stops.len(), stops);
+        assert!(world.machines.iter().all(|machine| !machine.node.unwrap().is_cordoned));
+    }
+}
+
+#[test]
+fn window_starts_one_operation_and_none_while_one_has_halted() {
+    let schedule = schedule_of("0 0 * * *", None, 3 * 3600);
+    for (defect, state) in [(None, State::Succeeded), (Some(Defect::DoesNotBoot), State::Halted)] {
+        let mut world = World::new(FIVE);
+        world.fake("n1").defect = defect;
+        let start = open(&mut world, &schedule);
+        world.start(start);
+        world.finish(state);
+        assert_eq!(schedule::due(&schedule, world.record.as_ref(), world.now()), None);
+        world.second += 24 * 3600;
+        assert_eq!(schedule::due(&schedule, world.record.as_ref(), world.now()).is_some(), defect.is_none());
+    }
+}
+
+#[test]
+fn machines_that_opt_out_or_cause_an_outage_are_left_out() {
+    let schedule = schedule_of("0 0 * * *", None, 3600);
+    let mut world = World::new(&["m1", "n1", "n2"]);
+    world.fake("n1").report.allowed = Allowed::None;
+    let start = open(&mut world, &schedule);
+    assert_eq!((start.preview.machines.len(), start::schedule_problem(&start)), (1, None));
+
+    world.machines.pop();
+    assert_has(start::schedule_problem(&open(&mut world, &schedule)).as_ref(), "--allow-downtime");
+}
