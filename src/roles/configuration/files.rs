@@ -8,6 +8,9 @@ use serde::Serialize;
 
 use crate::Error;
 
+/// The data directory of a node whose file names none.
+pub const NODE_DIR: &str = "/var/lib/barque/node";
+
 /// Reads a YAML file.
 pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Error> {
     let text = std::fs::read_to_string(path).map_err(DiskError::of("read", path))?;

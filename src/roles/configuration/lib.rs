@@ -11,8 +11,8 @@ mod node_file;
 mod pressure_file;
 
 pub use error::Error;
-pub use files::{read, read_token, write};
+pub use files::{NODE_DIR, read, read_token, write};
 pub use node_file::{
-    DeviceFile, FailoverFile, NODE_DIR, NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile, backend,
+    DeviceFile, FailoverFile, NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile, backend,
 };
 pub use pressure_file::{AmountFile, EvictionFile, ImageCleanupFile};

@@ -10,8 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::maintenance::Maintenance;
 use crate::{EvictionFile, ImageCleanupFile};
 
-/// The default of the key `dir`.
-pub const NODE_DIR: &str = "/var/lib/barque/node";
 /// Where the manifests of CSI drivers look for a node's agent.
 const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// Where the manifests of log collectors look for `pods` and `containers`.

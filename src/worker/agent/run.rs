@@ -144,7 +144,10 @@ pub fn run(
             tasks.spawn("health", pod_network::serve_health(network, stopping.clone()));
             if let Some(maintainer) = &context.options.maintainer {
                 tasks.spawn("maintainer", maintainer.run(stopping.clone()));
-                tasks.spawn("self-check", Box::pin(crate::self_check::run(context.clone())));
+                let context = context.clone();
+                tasks.spawn("self-check", async move {
+                    Box::pin(crate::self_check::run(&context.self_check, &*context.runtime)).await;
+                });
             }
             tasks.spawn("server", server::serve(context.clone(), listener, tls, stopping.clone()));
             if let Some((listener, tls)) = gateway {

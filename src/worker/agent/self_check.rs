@@ -1,7 +1,7 @@
 //! Whether this agent works with the containers of its machine: it can start a sandbox, and it has stopped no healthy
 //! container that it adopted. The leader asks after a reboot, and while a release is on trial.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -10,7 +10,6 @@ use maintenance_model::orders::AgentCheck;
 use runtime::{Container, PodRef, Runtime, SandboxSpec, State};
 use tokio::sync::{Notify, watch};
 
-use crate::context::Context;
 use crate::pod::termination::StopReason;
 
 /// How long after the agent's start a stop counts against it. That is longer than a trial.
@@ -85,11 +84,10 @@ fn suspicious_cause(reason: StopReason, is_pod_edited: bool, restarts: u32) -> O
 }
 
 /// Starts a sandbox on each request, until that has succeeded once.
-pub(crate) async fn run(context: Arc<Context>) {
-    let check = &context.self_check;
+pub(crate) async fn run(check: &SelfCheck, runtime: &dyn Runtime) {
     for attempt in 1.. {
         check.requested.notified().await;
-        let starting = start_sandbox(&*context.runtime, &check.sandbox_uid);
+        let starting = start_sandbox(runtime, &check.sandbox_uid);
         let outcome = base::within(SANDBOX_DEADLINE, "the container runtime", starting).await;
         let error = match outcome {
             Ok(Ok(())) => {
