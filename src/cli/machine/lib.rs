@@ -8,6 +8,7 @@ mod error;
 mod kubeconfig;
 mod leave;
 mod local;
+mod maintenance;
 mod member;
 mod program;
 mod recovery;
@@ -36,6 +37,9 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|first| first == backup_model::job::COMMAND) {
         raise_file_limit();
         return repository::serve();
+    }
+    if let Some(exit_code) = std::env::args_os().nth(1).and_then(|first| maintenance::run(&first)) {
+        return exit_code;
     }
     let cli = commands::args::help::parse();
     program::ensure_system_path();
