@@ -35,10 +35,11 @@ pub async fn stop_serving(progress: &mut Progress) -> Result<(), Error> {
     Ok(())
 }
 
-/// Disables and stops both units.
+/// Disables and stops both units, and removes what upgrades have left.
 pub async fn stop_services(progress: &mut Progress) -> Result<(), Error> {
     progress.begin("stop the services");
-    for unit in [systemd::NODE, systemd::MASTER] {
+    // The guard of a trial would start the services again.
+    for unit in [maintainer::JOB_UNIT, systemd::NODE, systemd::MASTER] {
         let state = systemd::state(unit).await?;
         if state.enabled {
             systemd::systemctl(&["disable", unit]).await?;
@@ -50,6 +51,9 @@ pub async fn stop_services(progress: &mut Progress) -> Result<(), Error> {
         if systemd::state(unit).await?.active_state == "failed" {
             systemd::systemctl(&["reset-failed", unit]).await?;
         }
+    }
+    if let Err(error) = maintainer::remove_all().await {
+        progress.note(&format!("failed to remove the files of upgrades: {error}"));
     }
     if let Err(error) = ApiForwarding::remove_all().await {
         progress.note(&format!("failed to remove the inactive nftables table of the API address: {error}"));
