@@ -6,11 +6,10 @@ use std::path::Path;
 
 use image_archive::members::{self, Kind, Member};
 
-use crate::Error;
-use crate::error::excerpt;
+use crate::error::{Error, excerpt};
 use crate::input::{read_bytes, skip};
 
-/// The names of the files that [`extract`](crate::extract) writes.
+/// The names of the files that an extraction writes.
 pub const PROGRAM: &str = "barque";
 pub const MASTER_UNIT: &str = "barque-master.service";
 pub const NODE_UNIT: &str = "barque-node.service";

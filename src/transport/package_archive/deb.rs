@@ -6,9 +6,10 @@ use image_archive::members;
 use maintenance_model::package::Format;
 
 use crate::contents::{Contents, next_tar_member, relative_path};
-use crate::dependency::DEPENDENCIES_MAX;
-use crate::input::{read_array, read_bytes, skip, unpack};
-use crate::{Declared, Dependency, Error, Limits, Requirement, architecture, check_name};
+use crate::declared::{Declared, architecture, check_name};
+use crate::dependency::{DEPENDENCIES_MAX, Dependency, Requirement};
+use crate::error::Error;
+use crate::input::{Limits, read_array, read_bytes, skip, unpack};
 
 pub(crate) const MAGIC: &[u8] = b"!<arch>\n";
 const HEADER_BYTES: usize = 60;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Most dependencies of a package. An RPM has about 40, because it lists versions of symbols.
 pub(crate) const DEPENDENCIES_MAX: usize = 512;

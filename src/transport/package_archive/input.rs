@@ -5,12 +5,27 @@
 use std::io::{self, Cursor, Read};
 
 use image_archive::Compression;
+use maintenance_model::package;
 use ring::digest::{Context, SHA256};
 
-use crate::{Error, Limits};
+use crate::error::Error;
 
 /// 128 MiB hold the window of every level of `xz` and `zstd`.
 const WINDOW_LOG_MAX: u32 = 27;
+
+/// How large a package may be.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    pub file_bytes: u64,
+    /// For each archive in the file, without compression.
+    pub unpacked_bytes: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { file_bytes: package::BYTES_MAX, unpacked_bytes: 2 * package::BYTES_MAX }
+    }
+}
 
 /// Hashes, counts and limits the bytes of a file, or of a part of it.
 pub(crate) struct Source<'a> {

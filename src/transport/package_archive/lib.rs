@@ -6,6 +6,7 @@
 
 mod contents;
 mod deb;
+mod declared;
 mod dependency;
 mod error;
 mod input;
@@ -21,17 +22,17 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use image_archive::Compression;
-use maintenance_model::package::{self, Format, Package};
+use maintenance_model::package::{self, Package};
 
 use crate::contents::Contents;
 pub use crate::contents::{MASTER_UNIT, NODE_UNIT, PROGRAM};
+use crate::declared::Declared;
 pub use crate::dependency::{Dependency, Requirement};
 pub use crate::error::Error;
 use crate::error::excerpt;
+pub use crate::input::Limits;
 use crate::input::{Source, peek};
 
-/// The name of the package, in every format.
-const NAME: &str = "barque";
 /// Enough for the magic number of each format, and for the first name in a zip file.
 const START_BYTES: usize = 64;
 /// Where a zip file has the name of its first member.
@@ -45,29 +46,6 @@ pub struct Inspected {
     pub dependencies: Vec<Dependency>,
     /// The size of its archive of files without compression, which is about the space that its installation takes.
     pub unpacked_bytes: u64,
-}
-
-/// How large a package may be.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    pub file_bytes: u64,
-    /// For each archive in the file, without compression.
-    pub unpacked_bytes: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self { file_bytes: package::BYTES_MAX, unpacked_bytes: 2 * package::BYTES_MAX }
-    }
-}
-
-/// What the reader of one format has found, before it is checked against the program.
-struct Declared {
-    format: Format,
-    version: String,
-    architecture: &'static str,
-    dependencies: Vec<Dependency>,
-    unpacked_bytes: u64,
 }
 
 /// Checks a whole package, and describes it.
@@ -147,18 +125,4 @@ fn read_any_format(input: &mut dyn Read, limits: Limits, contents: &mut Contents
 fn is_client_zip(start: &[u8]) -> bool {
     let first_name = start.get(ZIP_NAME_OFFSET..).unwrap_or_default();
     start.starts_with(b"PK\x03\x04") && first_name.starts_with(tarball::CLIENT_PREFIX.as_bytes())
-}
-
-/// Refuses the package of another program.
-fn check_name(name: &str) -> Result<(), Error> {
-    if name == NAME { Ok(()) } else { Err(Error::OtherProgram(excerpt(name))) }
-}
-
-/// Debian's name for an architecture that a package names in the words of its format.
-fn architecture(name: &str) -> Result<&'static str, Error> {
-    match name {
-        "amd64" | "x86_64" => Ok("amd64"),
-        "arm64" | "aarch64" => Ok("arm64"),
-        other => Err(Error::UnknownArchitecture(excerpt(other))),
-    }
 }

@@ -7,9 +7,10 @@ use maintenance_model::package::Format;
 use ring::digest::{SHA256, digest};
 
 use crate::contents::Contents;
-use crate::dependency::DEPENDENCIES_MAX;
-use crate::input::{Source, hexadecimal, read_array, read_bytes, skip, unpack};
-use crate::{Declared, Dependency, Error, Limits, Requirement, architecture, check_name};
+use crate::declared::{Declared, architecture, check_name};
+use crate::dependency::{DEPENDENCIES_MAX, Dependency, Requirement};
+use crate::error::Error;
+use crate::input::{Limits, Source, hexadecimal, read_array, read_bytes, skip, unpack};
 
 pub(crate) const MAGIC: &[u8] = b"\xed\xab\xee\xdb";
 pub(crate) const LEAD_BYTES: usize = 96;

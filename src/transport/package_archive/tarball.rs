@@ -5,9 +5,9 @@ use std::io::Read;
 use maintenance_model::package::Format;
 
 use crate::contents::{Contents, next_tar_member, relative_path};
-use crate::error::excerpt;
-use crate::input::unpack;
-use crate::{Declared, Error, Limits, architecture};
+use crate::declared::{Declared, architecture};
+use crate::error::{Error, excerpt};
+use crate::input::{Limits, unpack};
 
 /// The beginning of the top directory in the archives of the client.
 pub(crate) const CLIENT_PREFIX: &str = "barque-client-";

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use maintenance_model::package::Format;
 use testkit::precondition::program;
 use testkit::require;
 
