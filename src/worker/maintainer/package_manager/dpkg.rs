@@ -5,8 +5,9 @@ use package_archive::{Dependency, Requirement};
 
 use crate::system::{QUICK, System};
 
-/// Part of dpkg's messages about its frontend lock and its database lock.
-pub(super) const LOCKED: &str = "locked by another process";
+/// Part of dpkg's messages about its frontend lock and its database lock. Debian 12's dpkg continues with
+/// "another process", and Debian 13's with the holder's program.
+pub(super) const LOCKED: &str = " locked by ";
 
 /// A line for each package that dpkg knows.
 const LIST_FORMAT: &str = "--showformat=${db:Status-Status}\\t${Package}\\t${Version}\\t${Provides}\\n";

@@ -189,7 +189,7 @@ async fn power_cut_ends_the_trial_and_the_next_one_needs_no_staging() {
 #[tokio::test(start_paused = true)]
 async fn installation_waits_for_the_lock_and_continues_after_a_power_cut() {
     let mut machine = Machine::confirmed().await;
-    machine.set_result(INSTALL, 2, "dpkg: error: dpkg frontend lock was locked by another process with pid 7");
+    machine.set_result(INSTALL, 2, "dpkg: error: dpkg frontend lock was locked by /usr/bin/apt process with pid 7");
     machine.begin(Task::Install).await;
     let waiting = OrderState::Running { waits_for: Some("the lock of dpkg".into()) };
     machine.until(|report| report.progress.as_ref().unwrap().state == waiting).await;
