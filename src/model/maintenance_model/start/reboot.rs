@@ -93,7 +93,10 @@ fn select<'a>(request: &RebootRequest, survey: &'a Survey, origin: Origin) -> Dr
     }
     draft.skip_nodes_that_are_down();
     for index in draft.remaining() {
-        if request.if_required && draft.answer(index).report().is_some_and(|report| !report.is_reboot_required) {
+        // A process that does not maintain its machine does not look whether that asks for a reboot.
+        let report = draft.answer(index).report();
+        if request.if_required && report.is_some_and(|report| report.unmanaged.is_none() && !report.is_reboot_required)
+        {
             draft.exempt(index, NOT_REQUIRED);
         }
     }

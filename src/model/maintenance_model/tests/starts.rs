@@ -46,6 +46,16 @@ fn problems_of_the_cluster_refuse_reboots_and_upgrades() {
 }
 
 #[test]
+fn unmanaged_machine_is_refused_and_not_taken_as_needing_no_reboot() {
+    let world = World::new(FIVE);
+    let mut survey = world.survey();
+    report(&mut survey, "n1").unmanaged = Some("a local cluster".to_owned());
+    report(&mut survey, "n1").is_reboot_required = false;
+    let request = RebootRequest { if_required: true, ..all() };
+    assert_refused(&start::reboot(&request, &survey, None, world.origin()), "a local cluster");
+}
+
+#[test]
 fn packages_that_do_not_fit_are_refused() {
     type Problem = fn(&mut Survey, &mut UpgradeRequest);
     let cases: [(Problem, &str); 12] = [
