@@ -145,7 +145,8 @@ fn machine_name(text: &str) -> Result<String, String> {
     if name.is_empty() {
         return Err("expected the name of a master or a node, as in `barque status`".into());
     }
-    Ok(name.to_owned())
+    // The prefix stays: it tells a master from a node of the same name on another machine.
+    Ok(text.to_owned())
 }
 
 #[cfg(test)]
@@ -186,6 +187,6 @@ mod tests {
 
         let Ok(Command::Reboot(args)) = parse("reboot node/schedule master/m1 n2") else { panic!("not a reboot") };
         assert!(args.command.is_none());
-        assert_eq!(args.names, ["schedule", "m1", "n2"]);
+        assert_eq!(args.names, ["node/schedule", "master/m1", "n2"]);
     }
 }
