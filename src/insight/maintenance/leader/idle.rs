@@ -48,7 +48,7 @@ impl Leader {
         let start = start::scheduled(&record.schedule, window, &survey, last.as_deref(), service.origin(None));
 
         let mut changes = Vec::new();
-        let problem = schedule::problem(&start);
+        let problem = start::schedule_problem(&start);
         if problem != record.problem {
             changes.push(records::put(records::schedule_key(), &ScheduleRecord { problem, ..record.clone() }));
         }
