@@ -60,9 +60,10 @@ impl SelfCheck {
         let is_adopted = started < self.agent_started;
         let is_early = base::clock::now().duration_since(self.agent_started) < ADOPTION_PERIOD;
         let is_edited = pod.metadata.generation.is_none_or(|generation| generation > 1);
+        let shares_processes = pod.spec.as_ref().and_then(|spec| spec.share_process_namespace) == Some(true);
         if is_adopted
             && is_early
-            && let Some(cause) = suspicious_cause(reason, is_edited, instance.attempt)
+            && let Some(cause) = suspicious_cause(reason, is_edited, shares_processes)
         {
             let pod = pods::view::pod_ref(pod);
             self.wrong_stop
@@ -71,14 +72,15 @@ impl SelfCheck {
     }
 }
 
-/// The cause of a stop that the previous agent saw no reason for.
-fn suspicious_cause(reason: StopReason, is_pod_edited: bool, restarts: u32) -> Option<&'static str> {
+/// The cause of a stop that the previous agent saw no reason for. What a workload can cause by itself does not count, such
+/// as a failed probe: any user could then fail an upgrade.
+fn suspicious_cause(reason: StopReason, is_pod_edited: bool, shares_processes: bool) -> Option<&'static str> {
     match reason {
         StopReason::ImageChanged | StopReason::Resized if !is_pod_edited => {
             Some("it found the container outdated, although the pod has not changed")
         }
-        StopReason::SandboxGone => Some("it found no running sandbox for it"),
-        StopReason::LivenessProbe if restarts == 0 => Some("its liveness probe failed for the first time"),
+        // A container that shares the sandbox's processes can end the sandbox.
+        StopReason::SandboxGone if !shares_processes => Some("it found no running sandbox for it"),
         _ => None,
     }
 }
@@ -122,17 +124,18 @@ mod tests {
 
     #[test]
     fn only_stops_without_an_outside_cause_count_against_the_agent() {
-        for (reason, is_pod_edited, restarts, counts) in [
-            (StopReason::ImageChanged, false, 0, true),
-            (StopReason::ImageChanged, true, 0, false),
-            (StopReason::Resized, false, 3, true),
-            (StopReason::SandboxGone, true, 3, true),
-            (StopReason::LivenessProbe, false, 0, true),
-            (StopReason::LivenessProbe, false, 1, false),
-            (StopReason::Deleted, false, 0, false),
-            (StopReason::Ended, false, 0, false),
+        for (reason, is_pod_edited, shares_processes, counts) in [
+            (StopReason::ImageChanged, false, false, true),
+            (StopReason::ImageChanged, true, false, false),
+            (StopReason::Resized, false, false, true),
+            (StopReason::SandboxGone, true, false, true),
+            (StopReason::SandboxGone, false, true, false),
+            (StopReason::LivenessProbe, false, false, false),
+            (StopReason::StartupProbe, false, false, false),
+            (StopReason::Deleted, false, false, false),
+            (StopReason::Ended, false, false, false),
         ] {
-            assert_eq!(suspicious_cause(reason, is_pod_edited, restarts).is_some(), counts, "{reason:?}");
+            assert_eq!(suspicious_cause(reason, is_pod_edited, shares_processes).is_some(), counts, "{reason:?}");
         }
     }
 }

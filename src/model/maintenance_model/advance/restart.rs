@@ -58,7 +58,9 @@ pub fn restarting(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
     match progress {
         None => repeat_permission(pass, index),
         Some(OrderState::Running { waits_for }) => {
-            wait_for_return(pass, index, waits_for.as_deref().unwrap_or("its services have to stop and start"));
+            let is_reboot = pass.operation.kind == Kind::Reboot;
+            let usual = if is_reboot { "it has to shut down" } else { "its services have to stop and start" };
+            wait_for_return(pass, index, waits_for.as_deref().unwrap_or(usual));
         }
         Some(OrderState::Done) if pass.machine(index).boot_id == Some(text::line(&report.boot_id)) => {
             wait_for_return(pass, index, "it reports a reboot, but has the same boot ID");
@@ -111,7 +113,7 @@ pub fn checking(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
         return;
     }
     if let Some(message) = health::agent_failure(pass, index, observed) {
-        return pass.fail(index, &format!("has an agent that does not work: {}", text::clause(message)), &[]);
+        return fail_for_agent(pass, index, message);
     }
     let health = health::is_healthy(pass, index, observed);
     if let Err(reason) = pass.soak(index, health, SOAK).and_then(|()| health::is_proven(pass, index, observed)) {
@@ -126,6 +128,19 @@ pub fn checking(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
     match pass.operation.kind {
         Kind::Reboot => pass.enter(index, Step::Settling),
         Kind::Upgrade => leaving::leave(pass, index),
+    }
+}
+
+/// An agent keeps the result of a failed check until it restarts, so `resume` alone would halt again.
+fn fail_for_agent(pass: &mut Pass<'_>, index: usize, message: &str) {
+    let was_halted = pass.is_halted();
+    let name = pass.machine(index).name().to_owned();
+    pass.fail(index, &format!("has an agent that does not work: {}", text::clause(message)), &[]);
+    if !was_halted && let Some(halt) = &mut pass.operation.halt {
+        halt.next = format!(
+            "Correct that, repeat the check with `systemctl restart barque-node` on the machine, and run \
+             `barque maintenance resume`. Or leave the machine out with `barque maintenance skip {name}`."
+        );
     }
 }
 
