@@ -37,6 +37,9 @@ fn resume(operation: &mut Operation, now: Timestamp) {
     for machine in operation.machines.iter_mut().filter(|machine| machine.step.is_active()) {
         machine.since = Some(now);
     }
+    for machine in &mut operation.machines {
+        machine.recheck_seconds = None;
+    }
 }
 
 fn skip(operation: &mut Operation, name: &str, user: &str, now: Timestamp) -> Result<(), String> {

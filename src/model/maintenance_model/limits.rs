@@ -27,6 +27,10 @@ pub const BOOT_DEADLINE: Duration = Duration::from_mins(20);
 pub const SETTLE_DEADLINE: Duration = Duration::from_mins(30);
 /// The deadline of a restart, and of each check after it. A guard reverts earlier, and knows the cause.
 pub const RESTART_DEADLINE: Duration = GUARD_MAX;
+/// How long a machine that has passed its trial may be unhealthy in all, before the upgrade halts.
+pub const RECHECKS_DEADLINE: Duration = Duration::from_mins(15);
+/// The least time that one recheck counts for, which limits their number.
+pub const RECHECK_COST_MIN: Duration = Duration::from_secs(5);
 /// The deadline for passing leadership back. The guard keeps running meanwhile, so the trial goes on without it.
 pub const HAND_BACK_DEADLINE: Duration = Duration::from_secs(15);
 /// The deadline of an installation, which may wait for unattended upgrades to release the package manager's lock.

@@ -137,6 +137,9 @@ pub struct Machine {
     /// Whether its trial or its installation was repeated after a loss of power. That happens once.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_repeated: bool,
+    /// For how long it has been unhealthy in all since it passed its trial, or since the upgrade was last resumed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recheck_seconds: Option<u64>,
     /// Whether it joined the cluster after the operation had started.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_joined: bool,
@@ -268,8 +271,13 @@ impl Operation {
 
     /// Whether no machine has a trial before it, or is in the middle of one.
     pub(crate) fn have_all_passed(&self) -> bool {
+        self.have_all_been_tried() && self.machines.iter().all(|machine| machine.step != Step::Rechecking)
+    }
+
+    /// Whether every trial has been passed once, even if a machine is not healthy now.
+    pub(crate) fn have_all_been_tried(&self) -> bool {
         self.machines.iter().all(|machine| match machine.step {
-            Step::Passed => true,
+            Step::Passed | Step::Rechecking => true,
             Step::Queued => machine.is_installed,
             step => step.is_final(),
         })

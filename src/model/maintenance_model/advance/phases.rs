@@ -43,8 +43,11 @@ fn back_up(pass: &mut Pass<'_>) {
 
 /// Begins the installation once every machine has passed, and has been seen healthy since the last one did.
 fn end_trials(pass: &mut Pass<'_>) {
-    if !pass.operation.have_all_passed() {
+    // A recheck keeps the others verified. Among many machines, some ask times out in almost every round.
+    if !pass.operation.have_all_been_tried() {
         pass.memory.verified.clear();
+    }
+    if !pass.operation.have_all_passed() {
         return;
     }
     let mut passed = pass.operation.machines.iter().filter(|machine| machine.step == Step::Passed);

@@ -1,9 +1,11 @@
 //! The steps of a release on trial, from the end of its first soak until all machines have passed.
 
+use std::time::Duration;
+
 use super::pass::Pass;
 use super::{health, stopping};
 use crate::eligibility::SILENT;
-use crate::limits::{HAND_BACK_DEADLINE, LEAD, RESTART_DEADLINE};
+use crate::limits::{HAND_BACK_DEADLINE, LEAD, RECHECK_COST_MIN, RECHECKS_DEADLINE, RESTART_DEADLINE};
 use crate::observation::Observed;
 use crate::orders::{OrderState, Task, Trial};
 use crate::record::{Machine, Phase, Step};
@@ -143,9 +145,28 @@ pub fn passed(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
             let id = pass.machine(index).id();
             pass.memory.verified.insert(id);
         }
-        (Ok(()), _) => pass.enter(index, Step::Passed),
+        (Ok(()), _) => end_recheck(pass, index),
         (Err(_), Step::Passed) => pass.enter(index, Step::Rechecking),
         (Err(reason), _) => pass.wait_or_fail(index, &reason, "become healthy again", RESTART_DEADLINE),
+    }
+}
+
+/// Continues with a machine that is healthy again. No other machine gets its turn during a recheck, and each recheck has a
+/// new deadline, so their sum is limited too. Load can cause them, so that limit halts the upgrade instead of failing it.
+fn end_recheck(pass: &mut Pass<'_>, index: usize) {
+    let now = pass.clock.now;
+    let machine = pass.machine(index);
+    let id = machine.id();
+    let lasted = Duration::try_from(now.duration_since(machine.since.unwrap_or(now))).unwrap_or_default();
+    // The upper limit is for a wall clock that has jumped.
+    let cost = lasted.clamp(RECHECK_COST_MIN, RESTART_DEADLINE);
+    let total = machine.recheck_seconds.unwrap_or(0).saturating_add(cost.as_secs());
+
+    pass.enter(index, Step::Passed);
+    pass.memory.verified.insert(id);
+    pass.machine_mut(index).recheck_seconds = Some(total);
+    if total >= RECHECKS_DEADLINE.as_secs() {
+        pass.halt(index, "has passed its trial, but keeps becoming unhealthy or answering late", &[]);
     }
 }
 

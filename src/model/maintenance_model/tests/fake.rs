@@ -36,6 +36,8 @@ pub struct Fake {
     pub defect: Option<Defect>,
     /// The seconds until it answers again.
     pub down_for: u64,
+    /// Whether its report is late, although it is up.
+    pub misses_ask: bool,
     /// The pods on its node. A drain removes one in each second.
     pub pods: u32,
     pub reboots: u32,
@@ -68,6 +70,7 @@ impl Fake {
             report,
             defect: None,
             down_for: 0,
+            misses_ask: false,
             pods: 3,
             reboots: 0,
             restarts: 0,
@@ -89,7 +92,7 @@ impl Fake {
     }
 
     pub fn answer(&self) -> Answer {
-        if !self.is_up() {
+        if !self.is_up() || self.misses_ask {
             return Answer::Silent;
         }
         let mut report = self.report.clone();

@@ -222,7 +222,7 @@ fn installed_release_has_no_trial_and_halts_instead_of_returning() {
     }
     world.fake("n1").defect = Some(Defect::StopsContainers);
     world.upgrade(&UpgradeRequest { installed: true, ..UpgradeRequest::default() });
-    world.finish(State::Halted);
+    assert_has(world.finish(State::Halted).next.as_ref(), "systemctl restart barque-node");
     assert_eq!(world.stops, ["m2", "m3", "m1", "n1"]);
     assert!(!world.operation().is_on_trial());
     world.skip("n1");
@@ -242,6 +242,43 @@ fn lying_node_can_neither_flood_the_log_nor_fill_the_record() {
     assert!(u64::from(world.writes) < world.second / 4);
     let record = json!(world.operation()).to_string();
     assert!(record.len() < 4000 && !record.contains("\\u001b"), "{record}");
+}
+
+/// Runs until the operation ends or halts. Meanwhile `is_silent` says which machine misses its ask in which second.
+fn run_with_timeouts(world: &mut World, is_silent: impl Fn(&str, u64) -> bool) {
+    while !world.operation().has_ended() && world.operation().halt.is_none() {
+        assert!(world.second < 1800, "{:#?}", world.operation().status());
+        for name in FIVE {
+            let has_passed = matches!(world.machine(name).step, Step::Passed | Step::Rechecking);
+            world.fake(name).misses_ask = has_passed && is_silent(name, world.second);
+        }
+        world.tick();
+    }
+    world.machines.iter_mut().for_each(|machine| machine.misses_ask = false);
+}
+
+#[test]
+fn asks_that_time_out_neither_fail_nor_hold_an_upgrade() {
+    let patterns: [fn(&str, u64) -> bool; 3] = [
+        |name, second| name == "n1" && second.is_multiple_of(2),
+        |name, second| name == "n1" && !second.is_multiple_of(2),
+        |_, second| second.is_multiple_of(7),
+    ];
+    for is_silent in patterns {
+        let mut world = upgrading(FIVE);
+        run_with_timeouts(&mut world, is_silent);
+        world.finish(State::Succeeded);
+    }
+}
+
+#[test]
+fn machines_that_take_turns_at_not_answering_halt_the_upgrade() {
+    let mut world = upgrading(FIVE);
+    world.run_to("n1", Step::Due);
+    run_with_timeouts(&mut world, |name, second| name == if second.is_multiple_of(2) { "m2" } else { "m3" });
+    assert_has(world.finish(State::Halted).reason.as_ref(), "keeps becoming unhealthy");
+    world.control(Change::Resume).unwrap();
+    world.finish(State::Succeeded);
 }
 
 #[test]
