@@ -238,7 +238,7 @@ groups:
     labels: {severity: critical, finding: volume-unavailable}
     annotations: {summary: "No usable copy of {{ $labels.persistentvolumeclaim }} is left. See `barque volume list`."}
   - alert: BarqueVolumeDegraded
-    expr: min by (job, namespace, persistentvolumeclaim) (barque_volume_current_copies) == 1 unless on (job) barque_nodes_down_as_planned == 1
+    expr: min by (job, namespace, persistentvolumeclaim) (barque_volume_current_copies) == 1 unless on (job, namespace, persistentvolumeclaim) barque_volume_node_in_maintenance == 1
     for: 15m
     labels: {severity: warning, finding: volume-degraded}
     annotations: {summary: "Only one copy of {{ $labels.persistentvolumeclaim }} is current. See `barque volume list`."}

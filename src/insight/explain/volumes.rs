@@ -4,6 +4,8 @@
 //! several nodes. A copy is *current* if its node is up and the copy has all writes. `Problems` is a number of claims,
 //! with the names of the first ones.
 
+use std::collections::BTreeSet;
+
 use backup_model::Problems;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use objects::Key;
@@ -17,6 +19,8 @@ use crate::summaries::{self, Node};
 
 /// The most claims that one finding of `barque status` names.
 const NAMED_MAX: usize = 50;
+/// The most elements of [`VolumeFacts::degraded_holders`].
+const HOLDERS_MAX: usize = 500;
 
 /// The health of all volumes, as a master reports it to `barque status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +32,9 @@ pub struct VolumeFacts {
     pub copies_min: Option<usize>,
     /// The claims of replicated volumes that work with one copy, and are not being synchronized.
     pub degraded: Problems,
+    /// For each of those volumes, the nodes with its copies. An empty list stands for the volumes that the user may not
+    /// see, or that are too many.
+    pub degraded_holders: BTreeSet<Vec<String>>,
     /// The claims of replicated volumes that no pod can use.
     pub unavailable: Problems,
     /// The claims that have one copy and no backup.
@@ -114,6 +121,10 @@ impl VolumeFacts {
     fn add_replicated(&mut self, copies: Copies, claim: &Stored, may_name_claim: bool) {
         self.replicated += 1;
         self.lower_copies_min(copies.current.len());
+        if copies.health == Health::Degraded {
+            let is_listed = may_name_claim && self.degraded_holders.len() < HOLDERS_MAX;
+            self.degraded_holders.insert(if is_listed { copies.nodes } else { Vec::new() });
+        }
         let (problems, first_cause) = match copies.health {
             Health::Degraded => (&mut self.degraded, &mut self.degraded_because),
             Health::Unavailable => (&mut self.unavailable, &mut self.unavailable_because),

@@ -108,6 +108,19 @@ impl Facts {
         let mut down = self.nodes.iter().filter(|node| !node.ready);
         !operation.stopped_nodes.is_empty() && down.all(|node| operation.stopped_nodes.contains(&node.name))
     }
+
+    /// Whether an advancing operation works on one of these nodes.
+    pub fn is_any_node_stopped(&self, nodes: &[String]) -> bool {
+        let Some(operation) = self.advancing_operation() else { return false };
+        nodes.iter().any(|node| operation.stopped_nodes.contains(node))
+    }
+
+    /// Whether volumes are degraded, and each of them has a copy on a node that an advancing operation works on.
+    pub fn are_volumes_degraded_as_planned(&self) -> bool {
+        let Some(volumes) = &self.volumes else { return false };
+        let holders = &volumes.degraded_holders;
+        !holders.is_empty() && holders.iter().all(|nodes| self.is_any_node_stopped(nodes))
+    }
 }
 
 /// The notifications of a cluster, as one master sees them. No field has a part of a URL.

@@ -450,11 +450,13 @@ impl Cluster for Serving {
     }
 
     fn extra_metrics(&self) -> String {
-        let facts = serde_json::from_value::<Facts>(self.status());
-        let health = facts.map(|facts| health::exposition(&facts, &self.id, base::clock::now())).unwrap_or_default();
+        let facts = serde_json::from_value::<Facts>(self.status()).ok();
+        let health =
+            facts.as_ref().map(|facts| health::exposition(facts, &self.id, base::clock::now())).unwrap_or_default();
         let store =
             health::backup_store_exposition(registry::backups::overview(&self.store.current()), base::clock::now());
-        let volumes = health::volume_exposition(&explain::volumes::all(&self.store.current()));
+        let volumes =
+            health::volume_exposition(&explain::volumes::all(&self.store.current()), &facts.unwrap_or_default());
         self.consensus.metrics()
             + &state_size::metrics(&self.store)
             + &self.disk.metrics()

@@ -204,6 +204,10 @@ tests:
   - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="none"}', values: 0x120}
   - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="one"}', values: 1x120}
   - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="two"}', values: 2x120}
+  - {series: 'barque_volume_current_copies{job="barque", persistentvolumeclaim="planned"}', values: 1x120}
+  - {series: 'barque_volume_node_in_maintenance{job="barque", persistentvolumeclaim="planned"}', values: 1x120}
+  - {series: 'barque_volume_node_in_maintenance{job="barque", persistentvolumeclaim="one"}', values: 0x120}
+  - {series: 'barque_nodes_down_as_planned{job="barque"}', values: 1x120}
   promql_expr_test:
   - expr: group by (alertname, persistentvolumeclaim) (ALERTS{alertstate="firing", persistentvolumeclaim!=""})
     eval_time: 2h
@@ -305,6 +309,7 @@ tests:
   - {series: 'barque_raft_member_lag_seconds{job="barque", instance="a", member="b"}', values: 99x30}
   - {series: 'barque_nodes_not_ready{job="barque", instance="a"}', values: 1x30}
   - {series: 'barque_volume_current_copies{job="barque", instance="a"}', values: 1x30}
+  - {series: 'barque_volume_node_in_maintenance{job="barque", instance="a"}', values: 1x19 0x10}
   - {series: 'barque_masters_down_as_planned{job="barque", instance="a"}', values: 1x19 0x10}
   - {series: 'barque_nodes_down_as_planned{job="barque", instance="a"}', values: 1x19 0x10}
   - {series: 'barque_maintenance_halted{job="barque", instance="a"}', values: 0x19 1x10}

@@ -28,7 +28,7 @@ pub fn is_planned(seen: &Observation, finding: &Finding) -> bool {
         "master-unreachable" | "master-lags" | "master-cut-off" => operation.stopped_masters.contains(&finding.subject),
         "node-not-ready" => operation.stopped_nodes.contains(&finding.subject),
         "no-fault-tolerance" => seen.cluster.are_masters_down_as_planned(),
-        "volume-degraded" => seen.cluster.are_nodes_down_as_planned(),
+        "volume-degraded" => seen.cluster.are_volumes_degraded_as_planned(),
         _ => false,
     }
 }
@@ -151,6 +151,26 @@ mod tests {
             unplanned("halted", 2),
             ["no-fault-tolerance", "master-unreachable", "node-not-ready", "maintenance-halted"]
         );
+    }
+
+    #[test]
+    fn degraded_volumes_are_planned_only_if_each_has_a_copy_on_a_stopped_node() {
+        for (state, holders, expected) in [
+            ("running", json!([["n1", "n2"], ["n3", "n1"]]), true),
+            ("running", json!([["n1", "n2"], ["n2", "n3"]]), false),
+            ("running", json!([["n1", "n2"], []]), false),
+            ("running", json!([]), false),
+            ("halted", json!([["n1", "n2"]]), false),
+        ] {
+            let seen = observed(|views| {
+                views[0]["maintenance"] = json!({"operation": operation(state)});
+                let degraded = json!({"count": 2, "names": ["shop/data"]});
+                views[0]["volumes"] = json!({"degraded": degraded, "degraded_holders": holders});
+            });
+            let found = crate::findings::find(&seen);
+            let finding = found.iter().find(|finding| finding.code == "volume-degraded").unwrap();
+            assert_eq!(is_planned(&seen, finding), expected, "{state} {holders}");
+        }
     }
 
     #[test]

@@ -113,13 +113,20 @@ pub fn backup_store_exposition(store: Option<Overview>, now: Timestamp) -> Strin
 }
 
 /// The metrics of replicated volumes.
-pub fn volume_exposition(all: &[placement::claims::Copies]) -> String {
+pub fn volume_exposition(all: &[placement::claims::Copies], facts: &Facts) -> String {
     let mut gauges = Gauges(Registry::with_prefix("barque_volume"));
-    let series = all.iter().filter(|one| one.wanted > 1).map(|one| {
+    let replicated = || all.iter().filter(|one| one.wanted > 1);
+    let labels = |one: &placement::claims::Copies| {
+        vec![("namespace", one.namespace.clone()), ("persistentvolumeclaim", one.claim.clone())]
+    };
+    let series = replicated().map(|one| {
         let usable = if one.health == placement::claims::Health::Unavailable { 0 } else { one.current.len() };
-        (vec![("namespace", one.namespace.clone()), ("persistentvolumeclaim", one.claim.clone())], usable as u64)
+        (labels(one), usable as u64)
     });
     gauges.family("current_copies", "Usable copies of a replicated volume that have every write", series);
+    let leads = facts.leader == Some(facts.id);
+    let series = replicated().map(|one| (labels(one), u64::from(leads && facts.is_any_node_stopped(&one.nodes))));
+    gauges.family("node_in_maintenance", "On the leader: whether an operation works on a node with a copy", series);
     gauges.text()
 }
 
