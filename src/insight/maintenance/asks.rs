@@ -1,4 +1,4 @@
-//! Asks masters and agents for their reports, within limits: a node is not trusted to answer soon or briefly.
+//! Asks masters and agents for their reports, within limits: a node is not trusted to answer soon.
 
 use std::time::Duration;
 
@@ -20,8 +20,6 @@ pub const PASS_DEADLINE: Duration = Duration::from_secs(4);
 pub const SURVEY_DEADLINE: Duration = Duration::from_secs(10);
 /// How many machines are asked at once.
 const CONCURRENCY: usize = 128;
-/// The largest report. The model shortens each text before it enters the record.
-const REPORT_BYTES_MAX: usize = 64 << 10;
 
 /// Asks one master, or the agent of one node.
 async fn ask(
@@ -68,9 +66,6 @@ fn decode(response: Result<Value, Status>) -> Result<Answer, String> {
         Err(status) if status.code == 404 => return Ok(Answer::TooOld),
         Err(status) => return Err(status.message),
     };
-    if value.to_string().len() > REPORT_BYTES_MAX {
-        return Err(format!("the report is larger than {REPORT_BYTES_MAX} bytes"));
-    }
     match serde_json::from_value(value) {
         Ok(report) => Ok(Answer::Report(Box::new(report))),
         Err(_) => Err("the report is malformed".to_owned()),
@@ -84,12 +79,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_well_formed_report_of_limited_size_is_accepted() {
+    fn only_a_well_formed_report_is_accepted() {
         let answer = decode(Ok(json!({"bootId": "b1", "fieldOfALaterRelease": 1}))).unwrap();
         assert_eq!(answer.report().unwrap().boot_id, "b1");
         assert_eq!(decode(Err(Status::no_such_path())), Ok(Answer::TooOld));
         assert!(decode(Err(Status::unavailable("stopping"))).is_err());
         assert!(decode(Ok(json!({"bootId": 1}))).is_err());
-        assert!(decode(Ok(json!({"bootId": "b".repeat(REPORT_BYTES_MAX)}))).is_err());
     }
 }

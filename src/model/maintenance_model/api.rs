@@ -26,6 +26,8 @@ pub const ORDER: &str = "/barque/v1/maintenance/order";
 pub const MASTER_REPORT: &str = "/barque/v1/maintenance/machine";
 /// The same as [`MASTER_REPORT`], on the port of an agent.
 pub const AGENT_REPORT: &str = "/maintenance";
+/// The size of the largest report. Each text is shortened before it enters the record.
+pub const REPORT_BYTES_MAX: usize = 64 << 10;
 
 /// `barque reboot`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

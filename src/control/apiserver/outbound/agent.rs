@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
 use identity::{handshake, names, node_labels};
 use objects::{Key, Status};
@@ -159,26 +159,43 @@ impl AgentAddress {
 /// 500 when the agent cannot be reached or does not answer in time, and the agent's own error.
 pub async fn ask(node: &Value, tls: Arc<ClientConfig>, path: &str) -> Result<Value, Status> {
     let agent = AgentAddress::of_node(node)?;
-    read_json(agent.send(tls, Method::GET, path, HeaderMap::new())).await
+    read_json(agent.send(tls, Method::GET, path, HeaderMap::new()), ANSWER_BYTES_MAX).await
 }
 
-/// As [`ask`], but posts `body` as JSON.
+/// As [`ask`], but posts `body` as JSON, and reads at most `answer_bytes_max` of the answer.
 ///
 /// # Errors
 /// As [`ask`]; an agent that does not know the path answers 404.
-pub async fn post(node: &Value, tls: Arc<ClientConfig>, path: &str, body: &Value) -> Result<Value, Status> {
+pub async fn post(
+    node: &Value,
+    tls: Arc<ClientConfig>,
+    path: &str,
+    body: &Value,
+    answer_bytes_max: usize,
+) -> Result<Value, Status> {
     let agent = AgentAddress::of_node(node)?;
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-    read_json(agent.send_body(tls, Method::POST, path, headers, body.to_string().into())).await
+    read_json(agent.send_body(tls, Method::POST, path, headers, body.to_string().into()), answer_bytes_max).await
 }
 
-async fn read_json(sending: impl Future<Output = Result<Response<Incoming>, Status>>) -> Result<Value, Status> {
+async fn read_json(
+    sending: impl Future<Output = Result<Response<Incoming>, Status>>,
+    bytes_max: usize,
+) -> Result<Value, Status> {
     let response = within(HEAD_DEADLINE, "the agent's response", sending).await.map_err(Status::internal)??;
     if response.status() != http::StatusCode::OK {
         return Err(read_error(response).await);
     }
-    let body =
-        within(HEAD_DEADLINE, "the agent's response", Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect());
+    parse_body(response.into_body(), bytes_max).await
+}
+
+/// Parses a body as JSON. A larger body than `bytes_max` is neither read to its end nor parsed.
+async fn parse_body<B>(body: B, bytes_max: usize) -> Result<Value, Status>
+where
+    B: Body<Data = Bytes>,
+    B::Error: std::error::Error + Send + Sync + 'static,
+{
+    let body = within(HEAD_DEADLINE, "the agent's response", Limited::new(body, bytes_max).collect());
     let bytes = body.await.map_err(Status::internal)?.map_err(Status::internal)?.to_bytes();
     serde_json::from_slice(&bytes).map_err(Status::internal)
 }
@@ -234,5 +251,18 @@ pub fn parse_error(code: u16, bytes: &[u8]) -> Status {
         429 | 503 => Status::unavailable(text),
         // Any other response, a redirect included, is an error of the agent.
         _ => Status::internal(format!("the agent returned {code}: {text}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn answer_beyond_its_limit_is_refused_before_it_is_parsed() {
+        let body = |text: &'static str| Full::new(Bytes::from(text));
+        assert_eq!(parse_body(body("[1]"), 3).await.unwrap(), serde_json::json!([1]));
+        let error = parse_body(body("no JSON"), 3).await.unwrap_err();
+        assert!(error.message.contains("length limit"), "{}", error.message);
     }
 }

@@ -101,7 +101,8 @@ impl Environment for Peers {
     fn ask_agent<'a>(&'a self, node: &'a Stored, ask: &'a Ask) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             let node = node.to_value().map_err(Status::internal)?;
-            apiserver::post_to_agent(&node, Arc::clone(&self.agent_tls), api::AGENT_REPORT, &json!(ask)).await
+            let tls = Arc::clone(&self.agent_tls);
+            apiserver::post_to_agent(&node, tls, api::AGENT_REPORT, &json!(ask), api::REPORT_BYTES_MAX).await
         })
     }
 
