@@ -42,6 +42,8 @@ pub(crate) struct Timers {
     pub silent: Stopwatch,
     /// Runs while its node is not Ready.
     pub not_ready: Stopwatch,
+    /// Runs while its drained node has no pod left.
+    pub empty: Stopwatch,
     pub noted_at: Option<Duration>,
 }
 
@@ -89,6 +91,7 @@ impl Timers {
             healthy: stopped,
             silent: stopped,
             not_ready: stopped,
+            empty: stopped,
             noted_at: None,
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use explain::text::{printable, shortened};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use maintenance_model::stop::REPLACEMENT_WAIT_MAX;
 use objects::{Key, Status};
 use rollout_model::{Cause, Failure, Mark, Moving};
 use state::{Revision, State, Stored};
@@ -33,6 +34,8 @@ pub struct NodeDrain {
     cordoned_at: Option<Revision>,
     /// The last eviction of each pod that is still there, by its uid.
     attempts: BTreeMap<String, Attempt>,
+    /// Since when each pod, by its uid, has been the next of a set that replaces one pod at a time.
+    next_since: BTreeMap<String, Instant>,
 }
 
 /// An eviction that is due.
@@ -82,7 +85,13 @@ struct Leaving<'a> {
 
 impl NodeDrain {
     pub fn new(node: &str, allows_downtime: bool) -> Self {
-        Self { node: node.to_owned(), allows_downtime, cordoned_at: None, attempts: BTreeMap::new() }
+        Self {
+            node: node.to_owned(),
+            allows_downtime,
+            cordoned_at: None,
+            attempts: BTreeMap::new(),
+            next_since: BTreeMap::new(),
+        }
     }
 
     /// A clause about the pod that holds up the drain most; `None` if no pod is left.
@@ -150,7 +159,9 @@ impl NodeDrain {
         }
         let mut pods = workloads::leaving_pods(state, &self.node);
         pods.retain(|pod| self.cordoned_at.is_none_or(|revision| pod.created <= revision));
-        self.attempts.retain(|uid, _| pods.iter().any(|pod| *pod.meta().uid == **uid));
+        let is_left = |uid: &str| pods.iter().any(|pod| *pod.meta().uid == *uid);
+        self.attempts.retain(|uid, _| is_left(uid));
+        self.next_since.retain(|uid, _| is_left(uid));
 
         // The uids of the sets that are replacing a pod, or are about to.
         let mut busy_sets = BTreeSet::new();
@@ -174,7 +185,7 @@ impl NodeDrain {
     }
 
     fn stage(
-        &self,
+        &mut self,
         state: &State,
         pod: &Stored,
         mark: Option<Mark>,
@@ -201,7 +212,12 @@ impl NodeDrain {
             }
             if failure == Failure::Refused {
                 let is_next = busy_sets.insert(set.meta().uid.to_string());
-                if !is_next || replicas.lacks_pods() {
+                if !is_next {
+                    return Stage::AwaitsSibling;
+                }
+                let since = self.next_since.entry(pod.meta().uid.to_string()).or_insert_with(Instant::now);
+                let has_waited_enough = self.allows_downtime && since.elapsed() >= REPLACEMENT_WAIT_MAX;
+                if replicas.lacks_pods() && !has_waited_enough {
                     return Stage::AwaitsSibling;
                 }
             }

@@ -10,7 +10,7 @@ use crate::limits::{DISPLACED_MAX, DRAIN_DEADLINE, QUIET_AFTER_DRAIN, SETTLE_DEA
 use crate::observation::{DrainPlan, Observed};
 use crate::orders::{Report, Task};
 use crate::record::{Displaced, Step};
-use crate::stop::Action;
+use crate::stop::{Action, REPLACEMENT_WAIT_MAX};
 use crate::text;
 
 /// Cordons the node of a machine whose turn has come, if the machine may stop.
@@ -52,7 +52,11 @@ pub fn draining(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
 
 fn drain_and_reboot(pass: &mut Pass<'_>, index: usize, observed: &Observed) -> Result<(), String> {
     let drained = drain(pass, index, observed);
-    pass.soak(index, drained, QUIET_AFTER_DRAIN)?;
+    let is_drained = drained.is_ok();
+    match pass.soak(index, drained, QUIET_AFTER_DRAIN) {
+        Err(_) if is_drained => return Err("the other nodes have to stop sending it traffic".to_owned()),
+        result => result?,
+    }
     let report = observed.answer.report().ok_or(SILENT)?;
     stopping::prepare(pass, index, Action::Reboot)?;
     pass.machine_mut(index).boot_id = Some(text::line(&report.boot_id));
@@ -61,17 +65,23 @@ fn drain_and_reboot(pass: &mut Pass<'_>, index: usize, observed: &Observed) -> R
     Ok(())
 }
 
-/// Empties a machine's node, and succeeds once the replacements of its pods are available.
+/// Empties a machine's node, and succeeds once the replacements of its pods are available. With consent to
+/// downtime, they are waited for only briefly.
 fn drain(pass: &mut Pass<'_>, index: usize, observed: &Observed) -> Result<(), String> {
     let Some(node) = observed.node else { return Ok(()) };
     if !node.is_cordoned || !node.is_rebooting {
         pass.change_node(index, NodeChange::Cordon);
         return Err("its node has to be cordoned".to_owned());
     }
+    let clock = pass.clock;
+    pass.timers(index).empty.update(observed.pods_left.is_none(), clock);
     if let Some(pods) = &observed.pods_left {
         let name = pass.machine(index).node.clone();
         pass.decision.drain.extend(name);
         return Err(pods.clone());
+    }
+    if pass.operation.allow_downtime && pass.timers(index).empty.has_run_for(REPLACEMENT_WAIT_MAX, clock) {
+        return Ok(());
     }
     match observed.unavailable.iter().find(|workload| !workload.waits_for_node) {
         Some(workload) => Err(lacks_pods(workload)),

@@ -17,8 +17,13 @@ mod facts;
 mod tests;
 mod verdict;
 
+use std::time::Duration;
+
 pub use facts::{Action, Cluster, Condition, Harm, Holder, Master, Stop, Volume, Workload};
 pub use verdict::{Obstacle, Outage, Verdict};
+
+/// The longest wait for one new pod in a drain that accepts outages. If a quota or a webhook keeps refusing it, none comes.
+pub const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Decides whether a machine may stop now. The machine's own order to stop is no obstacle.
 ///

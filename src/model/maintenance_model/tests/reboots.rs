@@ -205,3 +205,16 @@ fn deadline_holds_across_leaders() {
     }
     assert_eq!(world.operation().state(), State::Halted);
 }
+
+#[test]
+fn replacement_that_never_comes_delays_a_reboot_with_downtime_by_two_minutes() {
+    let mut world = World::new(FIVE);
+    let mut request = all();
+    request.options.allow_downtime = true;
+    world.reboot(&request);
+    world.lacks_pods = true;
+    world.run_to("m2", Step::Draining);
+    let began = world.second;
+    world.run_until(|world| !world.stops.is_empty());
+    assert!((120..150).contains(&(world.second - began)), "{}", world.second - began);
+}

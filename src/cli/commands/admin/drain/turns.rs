@@ -9,14 +9,11 @@ use std::time::Duration;
 use client::Client;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
+use maintenance_model::stop::REPLACEMENT_WAIT_MAX;
 use rollout_model::{Cause, Failure, Mark};
 use tokio::time::Instant;
 
 use super::controller;
-
-/// The longest wait for one new pod in a drain that accepts outages. The refusal may have another cause than a quota,
-/// and then no new pod comes.
-const TURN_MAX: Duration = Duration::from_secs(120);
 
 /// The ReplicaSet of a pod whose replacement was refused.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +51,7 @@ pub struct Turns {
 impl Turns {
     /// A drain that `spares_last_working_pods` waits for each new pod until its own timeout.
     pub fn new(spares_last_working_pods: bool) -> Self {
-        let wait_max = if spares_last_working_pods { Duration::MAX } else { TURN_MAX };
+        let wait_max = if spares_last_working_pods { Duration::MAX } else { REPLACEMENT_WAIT_MAX };
         Self { waiting_since: BTreeMap::new(), wait_max }
     }
 

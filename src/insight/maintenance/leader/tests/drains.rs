@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiff::SignedDuration;
+use maintenance_model::stop::REPLACEMENT_WAIT_MAX;
 use objects::Key;
 use placement::claims;
 use plan_model::Drain;
@@ -96,6 +97,25 @@ async fn failed_move_leads_to_an_eviction_only_without_an_outage_or_with_consent
         }
         let evictions = due(&site, &mut NodeDrain::new("n1", allows_downtime));
         assert_eq!(evictions.len(), expected, "{failure:?} {age} {available} {allows_downtime}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_replacement_is_waited_for_only_briefly_with_consent_to_downtime() {
+    for allows_downtime in [true, false] {
+        let site = cordoned();
+        put_set(&site, "replicasets.apps", "web", 4, 3);
+        for name in ["web-1", "web-2"] {
+            site.put_pod(name, "n1", ("ReplicaSet", "web"));
+            site.edit(pod_key(name), |pod| MOVE.fail(&mut pod["status"], Failure::Refused, "quota", site.now()));
+        }
+        let mut drain = NodeDrain::new("n1", allows_downtime);
+        for name in ["web-1", "web-2"] {
+            assert!(due(&site, &mut drain).is_empty(), "{name}");
+            tokio::time::advance(REPLACEMENT_WAIT_MAX).await;
+            assert_eq!(due(&site, &mut drain).len(), usize::from(allows_downtime), "{name}");
+            site.log.write(vec![Change::Delete { key: pod_key(name) }]);
+        }
     }
 }
 
