@@ -98,7 +98,7 @@ impl Maintainer {
                 if std::mem::take(&mut self.fails_next_step) { Err(failure("the disk is full")) } else { Ok(()) };
             self.journal.finish(result);
         }
-        let action = self.journal.advance(&self.facts(machine, context.now))?;
+        let action = self.journal.advance(Allowed::All, &self.facts(machine, context.now))?;
         self.perform(action, machine, context)
     }
 

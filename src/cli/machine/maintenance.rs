@@ -1,4 +1,4 @@
-//! The two hidden commands of upgrades, which a maintainer runs in the program of another release. They bypass the parser of
+//! The hidden commands of upgrades, which a maintainer runs in the program of another release. They bypass the parser of
 //! the command line, so that no change of it can break them.
 
 use std::ffi::OsStr;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use commands::logging::{self, LogArgs};
 use configuration::NodeFile;
-use maintainer::{CHECK_COMMAND, JOB_COMMAND};
+use maintainer::{CHECK_COMMAND, EXIT_COMMAND, JOB_COMMAND};
 use master::config::MasterFile;
 
 use crate::Error;
@@ -16,7 +16,8 @@ use crate::Error;
 /// Runs the hidden command of this name; `None` if it is another command.
 pub fn run(command: &OsStr) -> Option<ExitCode> {
     let outcome = match command.to_str()? {
-        JOB_COMMAND => run_job(),
+        JOB_COMMAND => run_in_unit(maintainer::run_job()),
+        EXIT_COMMAND => run_in_unit(maintainer::handle_exit()),
         CHECK_COMMAND => {
             let args: Vec<String> = std::env::args_os().skip(2).map(|arg| arg.to_string_lossy().into_owned()).collect();
             check(&args).map(|()| println!("{}", versions::release()))
@@ -26,11 +27,11 @@ pub fn run(command: &OsStr) -> Option<ExitCode> {
     Some(commands::dispatch::finish(outcome.map_err(Into::into)))
 }
 
-fn run_job() -> Result<(), Error> {
+fn run_in_unit(work: impl Future<Output = Result<(), String>>) -> Result<(), Error> {
     logging::init(&LogArgs::default(), None)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(Error::file("start the runtime of", Path::new("barque")))?;
-    runtime.block_on(maintainer::run_job()).map_err(Error::Machine)
+    runtime.block_on(work).map_err(Error::Machine)
 }
 
 /// Checks that this release accepts the cluster's level, and the machine's configuration and data. It changes nothing.

@@ -57,15 +57,16 @@ pub fn options(role: Role, config_file: Option<&Path>) -> Options {
 fn settings(master_file: &Path, node_file: &Path) -> Settings {
     let master = read_keys(master_file);
     let node = read_keys(node_file);
-    let allowed = match (&master, &node) {
-        (Ok(master), Ok(node)) => allowed(master.as_ref(), node.as_ref()),
-        _ => Allowed::None,
-    };
+    let mut settings = Settings { allowed: Allowed::None, allowed_without_agent: Allowed::None, node: None };
+    if let (Ok(master), Ok(node)) = (&master, &node) {
+        settings.allowed = allowed(master.as_ref(), node.as_ref());
+        settings.allowed_without_agent = settings.allowed.min(allowed(master.as_ref(), None));
+    }
     let node_dir = match node {
         Ok(keys) => keys.map(|keys| keys.dir.unwrap_or_else(|| NODE_DIR.into())),
         Err(_) => Some(NODE_DIR.into()),
     };
-    Settings { allowed, node: node_dir.and_then(|dir| node_name(&dir)) }
+    Settings { node: node_dir.and_then(|dir| node_name(&dir)), ..settings }
 }
 
 fn read_keys(path: &Path) -> Result<Option<Keys>, Error> {
@@ -113,6 +114,21 @@ mod tests {
         ] {
             let directory = tempfile::tempdir().unwrap();
             assert_eq!(settings_of(directory.path(), master, node).allowed, expected, "{master:?} and {node:?}");
+        }
+    }
+
+    #[test]
+    fn file_of_an_agent_that_is_not_in_use_can_only_make_the_setting_stricter() {
+        for (master, node, expected) in [
+            ("", "", Allowed::Restart),
+            ("", "maintenance: all", Allowed::Restart),
+            ("", "maintenance: none", Allowed::None),
+            ("maintenance: all", "", Allowed::All),
+            ("maintenance: all", "maintenance: restart", Allowed::Restart),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let settings = settings_of(directory.path(), Some(master), Some(node));
+            assert_eq!(settings.allowed_without_agent, expected, "{master:?} and {node:?}");
         }
     }
 

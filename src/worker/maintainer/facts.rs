@@ -13,7 +13,7 @@ use crate::{JOB_UNIT, Role, files, trial_units};
 pub(crate) struct Units {
     pub master: Unit,
     pub node: Unit,
-    job: Unit,
+    pub job: Unit,
 }
 
 impl Units {
@@ -67,8 +67,15 @@ pub(crate) async fn observe(
 }
 
 async fn crash(system: &dyn System, units: &Units) -> Option<Failure> {
+    if let Ok(Some(crash)) = files::read(system, files::CRASH) {
+        return Some(crash);
+    }
     let has_crashed = |unit: &&Unit| trial_units::has(system, &unit.name) && (unit.restarts > 0 || unit.has_exited());
     let unit = [&units.master, &units.node].into_iter().find(has_crashed)?;
+    Some(describe_crash(system, unit).await)
+}
+
+pub(crate) async fn describe_crash(system: &dyn System, unit: &Unit) -> Failure {
     let message = format!("{} exited with the new release", unit.name);
-    Some(Failure { message, log: systemd::log(system, &unit.name).await })
+    Failure { message, log: systemd::log(system, &unit.name).await }
 }

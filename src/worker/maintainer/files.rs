@@ -22,6 +22,8 @@ const JOURNAL_COPY: &str = "/run/barque-maintenance/journal.json";
 pub(crate) const JOB: &str = "/run/barque-maintenance/job.json";
 /// The maintainer's request to the guard.
 pub(crate) const REQUEST: &str = "/run/barque-maintenance/request.json";
+/// The crash of a service whose trial has ended in a crash loop.
+pub(crate) const CRASH: &str = "/run/barque-maintenance/crash.json";
 /// Has a directory for each staged package.
 pub(crate) const STAGED: &str = "/usr/local/lib/barque";
 /// The directory in [`STAGED`] of a package that is not checked yet.

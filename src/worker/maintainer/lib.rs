@@ -6,6 +6,7 @@
 
 mod actions;
 mod cleanup;
+mod crash_loop;
 mod facts;
 mod files;
 mod installed;
@@ -24,7 +25,8 @@ mod unmanaged;
 mod worker;
 
 pub use cleanup::remove_all;
+pub use crash_loop::handle_exit;
 pub use job::run_job;
 pub use maintainer::Maintainer;
-pub use options::{CHECK_COMMAND, Cluster, JOB_COMMAND, Options, Role, Settings};
+pub use options::{CHECK_COMMAND, Cluster, EXIT_COMMAND, JOB_COMMAND, Options, Role, Settings};
 pub use systemd::JOB_UNIT;

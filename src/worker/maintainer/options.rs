@@ -10,6 +10,9 @@ use maintenance_model::package::Package;
 /// The hidden command that runs a job. One release starts it in the program of another, so it must not change.
 pub const JOB_COMMAND: &str = "maintenance-job";
 
+/// The hidden command that runs after a service on trial has exited. It must not change either.
+pub const EXIT_COMMAND: &str = "maintenance-exit";
+
 /// The hidden command with which a staged program checks that it can run on this machine. Its arguments are the cluster's
 /// level, and then `master=FILE` and `node=FILE` for the machine's configuration files. It prints its release. One release
 /// starts it in the program of another, so it must not change.
@@ -39,6 +42,8 @@ impl Role {
 pub struct Settings {
     /// The stricter setting of the machine's master and agent.
     pub allowed: Allowed,
+    /// The setting while the agent's unit is neither active nor enabled. The agent's file can then only make it stricter.
+    pub allowed_without_agent: Allowed,
     /// The name of the machine's node, if it has joined.
     pub node: Option<String>,
 }

@@ -60,11 +60,12 @@ pub(crate) fn for_trial(unit_file: &str, package: &Package) -> Result<String, St
     Ok(format!("{MARK}{text}"))
 }
 
-/// Puts the units of a staged package in place. This restarts nothing.
-pub(crate) async fn add(system: &dyn System, package: &Package, services: &[String]) -> Result<(), String> {
+/// Puts the units of a staged package in place, with a `hook` that runs after each exit. This restarts nothing.
+pub(crate) async fn add(system: &dyn System, package: &Package, services: &[String], hook: &str) -> Result<(), String> {
+    files::remove(&system.path(files::CRASH))?;
     for unit in services {
         let source = system.path(&files::staged_dir(package)).join(unit);
-        let text = for_trial(&fs::read_to_string(&source).map_err(failed("read", &source))?, package)?;
+        let text = for_trial(&fs::read_to_string(&source).map_err(failed("read", &source))?, package)? + hook;
         let target = system.path(DIRECTORY).join(unit);
         base::files::replace_file(&target, text.as_bytes()).map_err(|error| error.to_string())?;
         fs::set_permissions(&target, Permissions::from_mode(0o644)).map_err(failed("set the mode of", &target))?;
@@ -74,7 +75,12 @@ pub(crate) async fn add(system: &dyn System, package: &Package, services: &[Stri
 
 /// Removes the units of a trial, and has systemd read the installed ones. This restarts nothing.
 pub(crate) async fn remove(system: &dyn System) -> Result<(), String> {
-    for unit in [Role::Master.unit(), Role::Node.unit()] {
+    remove_of(system, &[Role::Master.unit(), Role::Node.unit()]).await
+}
+
+/// As [`remove`], but only for these services.
+pub(crate) async fn remove_of(system: &dyn System, services: &[&str]) -> Result<(), String> {
+    for unit in services {
         if has(system, unit) {
             files::remove(&system.path(DIRECTORY).join(unit))?;
         }

@@ -18,7 +18,7 @@ use crate::installed::Installed;
 use crate::reboot_required::RebootRequired;
 use crate::stage::{ARCHITECTURE, Staging};
 use crate::system::System;
-use crate::{Cluster, Options, Role, actions, cleanup, files, systemd, unmanaged};
+use crate::{Cluster, Options, Role, Settings, actions, cleanup, files, systemd, unmanaged};
 
 /// The pause between two passes while an order or a guard runs, or after a failure.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -107,12 +107,16 @@ impl Worker {
         let system = Arc::clone(&self.system);
         let system = &*system;
         let role = self.options.role;
-        let mut report = self.report_of_process();
+        let settings = self.options.read_settings.as_ref().map(|read| read()).unwrap_or_default();
+        let mut report = self.report_of_process(&settings);
         if self.options.read_settings.is_none() || !unmanaged::is_in_unit(system, role.unit()) {
             return Ok(self.as_unmanaged(report, unmanaged::not_the_service(role)));
         }
         let order = self.named_order(questions).await;
         let units = Units::read(system).await?;
+        if !units.node.is_running() && !units.node.is_enabled {
+            report.allowed = settings.allowed_without_agent;
+        }
         if let Some(reason) = unmanaged::reason(role, system.process_id(), &units.master, &units.node) {
             return Ok(self.as_unmanaged(report, reason));
         }
@@ -124,12 +128,17 @@ impl Worker {
             self.saved = Some(self.journal.clone());
         }
         let facts = facts::observe(system, &units, self.journal.trial(), self.staging.is_some()).await?;
-        let mut action = self.journal.advance(&facts);
+        let mut action = self.journal.advance(report.allowed, &facts);
+        if self.staging.is_some() && self.journal.running().is_none() {
+            // The machine has opted out meanwhile.
+            self.staging = None;
+            self.cleanup_due = Instant::now();
+        }
         if let Some(order) = order
             && matches!(action, None | Some(Action::AskGuard(_)))
         {
             self.journal.accept(order, report.allowed, &facts);
-            action = self.journal.advance(&facts);
+            action = self.journal.advance(report.allowed, &facts);
         }
         let saved = self.save().await;
         if let Some(action) = action {
@@ -145,14 +154,13 @@ impl Worker {
     }
 
     /// The part of a report that every process has.
-    fn report_of_process(&self) -> Report {
-        let settings = self.options.read_settings.as_ref().map(|read| read()).unwrap_or_default();
+    fn report_of_process(&self, settings: &Settings) -> Report {
         Report {
             boot_id: facts::boot_id(&*self.system),
             release: self.system.release(),
             architecture: ARCHITECTURE.to_owned(),
             allowed: settings.allowed,
-            node: if self.options.role == Role::Master { settings.node } else { None },
+            node: if self.options.role == Role::Master { settings.node.clone() } else { None },
             ..Report::default()
         }
     }

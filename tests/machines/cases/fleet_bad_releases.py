@@ -4,7 +4,7 @@ import time
 
 from harness import webhook
 from harness.fleet import Fleet
-from harness.installation import assert_on_release, service_starts
+from harness.installation import assert_on_release, runs, service_starts
 from harness.lab import Lab
 from harness.load import undisturbed
 from harness.machine import Machine
@@ -85,3 +85,26 @@ def test_exits_only_on_a_node_after_all_masters_have_passed(lab: Lab) -> None:
     assert restarted == [*fleet.masters, tried], [machine.name for machine in restarted]
     assert tried.name in operation["reason"], operation
     assert_log_has_the_fault(operation)
+
+
+def test_exits_at_every_start_after_its_guard_has_ended(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operations = lab.operations(fleet)
+    old = fleet.release()
+    new = after(old)
+    operations.start(f"upgrade apply {operations.copy(lab.releases.deb(new))}")
+    operations.await_condition("the first trial", lambda _: any(runs(master, new) for master in fleet.masters))
+    (master,) = [master for master in fleet.masters if runs(master, new)]
+    operations.await_condition(
+        "the end of its guard", lambda _: not master.succeeds("systemctl is-active barque-maintenance")
+    )
+
+    # Only a played release watches this file: see src/cli/machine/daemons/faults.rs.
+    master.run("touch /run/barque-test-crash")
+    operation = operations.await_state("returned")
+    master.run("rm /run/barque-test-crash")
+    assert master.name in operation["reason"], operation
+    assert_log_has_the_fault(operation)
+    assert_on_release(fleet.nodes, old)
+    fleet.wait_healthy()

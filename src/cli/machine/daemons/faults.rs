@@ -13,9 +13,16 @@ use crate::Error;
 
 /// Long enough for a daemon to become ready, so that its restart succeeds.
 const EXIT_AFTER: Duration = Duration::from_secs(8);
+/// While this file exists, every played release exits at once. A test can so begin a crash loop after the guard has ended.
+const CRASH_FILE: &str = "/run/barque-test-crash";
+const CRASH_FILE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Plants the faults of masters and agents. Does not return if the fault is a hang.
 pub async fn plant() -> Result<(), Error> {
+    let plays_another_release = versions::release() != env!("CARGO_PKG_VERSION");
+    if plays_another_release {
+        exit_on_request();
+    }
     if has_fault(Fault::Exit) {
         exit_soon();
     }
@@ -35,6 +42,16 @@ pub async fn plant_in_agent(config: Option<&Path>) -> Result<(), Error> {
         exit_soon();
     }
     plant().await
+}
+
+fn exit_on_request() {
+    std::thread::spawn(|| {
+        while !Path::new(CRASH_FILE).exists() {
+            std::thread::sleep(CRASH_FILE_INTERVAL);
+        }
+        error!("planted fault: exiting on request");
+        std::process::exit(1);
+    });
 }
 
 fn exit_soon() {

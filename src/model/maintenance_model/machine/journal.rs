@@ -141,10 +141,19 @@ impl Journal {
     }
 
     /// Draws the conclusions from the facts, and returns what to do once the journal is saved.
-    pub fn advance(&mut self, facts: &Facts) -> Option<Action> {
+    ///
+    /// The setting may have changed since the order began. It then prevents the next action, and ends a staging, which the
+    /// caller must drop. A job that runs is never interrupted.
+    pub fn advance(&mut self, allowed: Allowed, facts: &Facts) -> Option<Action> {
         self.observe_trial(facts);
-        self.running()?;
-        match self.next_step(self.last.as_ref()?, facts) {
+        let prohibition = prohibition(&self.running()?.task, allowed);
+        let mut step = self.next_step(self.last.as_ref()?, facts);
+        if let Some(reason) = prohibition
+            && (facts.is_staging || matches!(step, Step::Act(_)))
+        {
+            step = Step::End(Err(failure(reason)));
+        }
+        match step {
             Step::Wait => {
                 let entry = self.last.as_mut()?;
                 let waits_for = job_of(&entry.order.id, facts).and_then(|job| job.waits_for.clone());
@@ -188,14 +197,10 @@ impl Journal {
     }
 
     fn refusal(&self, task: &Task, allowed: Allowed) -> Option<&'static str> {
+        if let Some(reason) = prohibition(task, allowed) {
+            return Some(reason);
+        }
         match task {
-            Task::Reboot | Task::Restart if allowed < Allowed::Restart => {
-                Some("the machine allows no restarts: set `maintenance: restart` in its configuration, or skip it")
-            }
-            Task::Stage { .. } | Task::Try | Task::Install if allowed < Allowed::All => Some(
-                "the machine allows no uploaded programs: set `maintenance: all` in its configuration, or install the \
-                 package on it and use `barque upgrade apply --installed`",
-            ),
             Task::Try | Task::Install if self.staged.is_none() => {
                 Some("no package is staged on the machine: cancel the upgrade, and start it again")
             }
@@ -287,6 +292,20 @@ impl Journal {
             Action::Reboot | Action::Start(_) => {}
         }
         entry.attempts += 1;
+    }
+}
+
+/// Why the machine's setting forbids a task, if it does. It never forbids a return.
+fn prohibition(task: &Task, allowed: Allowed) -> Option<&'static str> {
+    match task {
+        Task::Reboot | Task::Restart if allowed < Allowed::Restart => {
+            Some("the machine allows no restarts: set `maintenance: restart` in its configuration, or skip it")
+        }
+        Task::Stage { .. } | Task::Try | Task::Install if allowed < Allowed::All => Some(
+            "the machine allows no uploaded programs: set `maintenance: all` in its configuration, or install the \
+             package on it and use `barque upgrade apply --installed`",
+        ),
+        _ => None,
     }
 }
 

@@ -13,6 +13,8 @@ struct Machine {
     journal: Journal,
     facts: Facts,
     sequence: u32,
+    /// Whether the setting has changed to `none` since the last order was accepted.
+    has_opted_out: bool,
 }
 
 impl Machine {
@@ -49,7 +51,7 @@ impl Machine {
 
     fn advance(&mut self) -> Option<Action> {
         self.journal = serde_json::from_str(&serde_json::to_string(&self.journal).unwrap()).unwrap();
-        self.journal.advance(&self.facts)
+        self.journal.advance(if self.has_opted_out { Allowed::None } else { Allowed::All }, &self.facts)
     }
 
     fn start_job(&mut self, kind: JobKind) {
@@ -131,6 +133,36 @@ fn setting_limits_the_orders_but_never_a_return() {
             assert_eq!(machine.has_failed(), allowed < least, "{task:?} with {allowed:?}");
         }
     }
+}
+
+#[test]
+fn later_opt_out_ends_a_staging_and_prevents_repetitions_but_not_a_return() {
+    let mut machine = Machine::default();
+    machine.order(stage());
+    machine.facts.is_staging = true;
+    machine.has_opted_out = true;
+    assert_eq!(machine.advance(), None);
+    assert!(machine.has_failed());
+
+    for task in [stage(), Task::Install] {
+        let mut machine = Machine::confirmed();
+        assert!(machine.order(task.clone()).is_some());
+        machine.has_opted_out = true;
+        assert_eq!(machine.boot(), None, "{task:?}");
+        assert!(machine.has_failed(), "{task:?}");
+    }
+
+    let mut machine = Machine::confirmed();
+    machine.order(Task::Install);
+    machine.start_job(JobKind::Install);
+    machine.has_opted_out = true;
+    machine.advance();
+    machine.end_job(JobOutcome::Succeeded);
+    assert_eq!(machine.state(), OrderState::Done, "a running job is not interrupted");
+
+    let mut machine = Machine::confirmed();
+    machine.has_opted_out = true;
+    assert_eq!(machine.order(Task::Return), Some(Action::Start(JobKind::Restart)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::{POLL_INTERVAL, restart};
 use crate::system::System;
 use crate::systemd::{self, Unit};
-use crate::{Role, files, trial_units};
+use crate::{Role, crash_loop, files, installed, trial_units};
 
 /// Guards a trial. Succeeds if the trial is kept.
 pub(super) async fn run(system: &dyn System, job: &mut Job, was_interrupted: bool) -> Result<(), Failure> {
@@ -35,10 +35,12 @@ pub(super) async fn run(system: &dyn System, job: &mut Job, was_interrupted: boo
 async fn watch(system: &dyn System, job: &mut Job, restarts: &mut Vec<Restart>) -> Result<(), Failure> {
     let start = Instant::now();
     let package = job.package.clone().ok_or_else(|| failure("no package is staged"))?;
-    trial_units::add(system, &package, &job.services).await.map_err(failure)?;
+    let has_master = job.services.iter().any(|unit| unit == Role::Master.unit());
+    let program = installed::program(system, if has_master { Role::Master } else { Role::Node }).map_err(failure)?;
+    trial_units::add(system, &package, &job.services, &crash_loop::hook(&program)).await.map_err(failure)?;
     loop {
         let mut watch = Watch {
-            has_master: job.services.iter().any(|unit| unit == Role::Master.unit()),
+            has_master,
             // Before the services, so that a confirmation cannot hide an earlier exit.
             request: files::read(system, files::REQUEST).unwrap_or_default(),
             ..Watch::default()

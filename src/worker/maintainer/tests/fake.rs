@@ -11,6 +11,7 @@ use maintenance_model::package::Package;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
+use crate::crash_loop::EXIT_UNIT;
 use crate::system::{Output, System};
 use crate::{CHECK_COMMAND, Cluster, JOB_COMMAND, JOB_UNIT, Role, trial_units};
 
@@ -45,6 +46,10 @@ pub struct State {
     pub process_id: Option<u32>,
     pub order: Option<Order>,
     pub package_file: Vec<u8>,
+    /// Whether a download never ends.
+    pub is_download_stalled: bool,
+    /// Whether the configuration forbids uploaded programs.
+    pub has_opted_out: bool,
     pub job: Option<JoinHandle<Result<(), String>>>,
     last_pid: u32,
 }
@@ -99,10 +104,10 @@ impl Fake {
         self.write("/run/systemd/system/other.service", "");
         self.write("/proc/uptime", "5.00 1.00\n");
         self.write("/proc/sys/kernel/random/boot_id", &format!("boot-{}\n", state.last_pid));
-        // Maintainer and job share this file.
+        // All processes share this file.
         self.write(
             "/proc/self/cgroup",
-            &format!("1::/system.slice/{}\n0::/system.slice/{JOB_UNIT}\n", self.role.unit()),
+            &format!("1::/system.slice/{}\n2::/{EXIT_UNIT}\n0::/system.slice/{JOB_UNIT}\n", self.role.unit()),
         );
         self.reload(&mut state);
         for unit in state.services.keys().copied().collect::<Vec<_>>() {
@@ -242,6 +247,12 @@ impl Cluster for Fake {
     }
 
     fn download<'a>(&'a self, _: &'a Package, to: &'a Path) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async move { fs::write(to, &self.state().package_file).map_err(|error| error.to_string()) })
+        Box::pin(async move {
+            let is_stalled = self.state().is_download_stalled;
+            if is_stalled {
+                std::future::pending::<()>().await;
+            }
+            fs::write(to, &self.state().package_file).map_err(|error| error.to_string())
+        })
     }
 }

@@ -39,7 +39,12 @@ impl Machine {
             task.abort();
         }
         let (_, maintainer, _) = self.process.get_or_insert_with(|| {
-            let settings = || Settings { allowed: Allowed::All, node: Some("n1".into()) };
+            let fake = self.fake.clone();
+            let settings = move || Settings {
+                allowed: if fake.state().has_opted_out { Allowed::Restart } else { Allowed::All },
+                allowed_without_agent: Allowed::Restart,
+                node: Some("n1".into()),
+            };
             let options = Options { role: self.fake.role, read_settings: Some(Arc::new(settings)) };
             let maintainer = Maintainer::on(self.fake.clone(), options, self.fake.clone());
             let task = tokio::spawn(maintainer.run(Stopping::never()));

@@ -9,7 +9,7 @@ use super::fake::{NEW, OLD};
 use super::*;
 use crate::files::STAGED;
 use crate::stage::ARCHITECTURE;
-use crate::trial_units;
+use crate::{crash_loop, trial_units};
 
 const RESTART: &str = "restart barque-";
 const INSTALL: &str = "dpkg --force-confold --install";
@@ -209,4 +209,51 @@ async fn failed_installation_keeps_the_trial_and_can_be_ordered_again() {
     machine.fake.state().results.clear();
     machine.run(Task::Install).await.unwrap();
     machine.assert_runs(NEW, false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn opt_out_drops_a_running_staging_and_its_files() {
+    let mut machine = Machine::master_and_node();
+    machine.fake.state().is_download_stalled = true;
+    machine.begin(machine.upload(Format::Deb)).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(machine.has_staged_files());
+    machine.fake.state().has_opted_out = true;
+    assert!(machine.outcome().await.unwrap_err().contains("allows no uploaded programs"));
+    assert!(!machine.has_staged_files());
+
+    machine.fake.state().has_opted_out = false;
+    machine.fake.state().is_download_stalled = false;
+    machine.run(machine.upload(Format::Deb)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn master_whose_agent_is_neither_active_nor_enabled_has_its_own_setting() {
+    let mut machine = Machine::new(Role::Master, &[MASTER], "/usr");
+    assert_eq!(machine.ask(None).await.allowed, Allowed::Restart);
+    assert!(machine.run(machine.upload(Format::Deb)).await.unwrap_err().contains("allows no uploaded programs"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn crash_loop_after_the_guard_starts_the_installed_release_which_reports_it() {
+    let mut machine = Machine::confirmed().await;
+    let unit = machine.fake.system().text(&format!("/run/systemd/system/{MASTER}"));
+    assert!(unit.ends_with(" /usr/bin/barque maintenance-exit\n"), "{unit}");
+    machine.process.take().unwrap().2.abort();
+    for expected in [NEW, NEW, OLD] {
+        crash_loop::run(machine.fake.system()).await.unwrap();
+        machine.fake.crash(MASTER);
+        assert_eq!(machine.fake.state().services[MASTER].release, expected);
+    }
+    assert!(trial_units::has(machine.fake.system(), NODE));
+    assert_eq!(machine.count(RESTART), 2, "only the guard has restarted services");
+
+    let report = machine.ask(None).await;
+    let Some(Trial::Crashed(failure)) = report.trial else { panic!("{report:?}") };
+    assert_eq!(failure.log, ["a line of --unit=barque-master.service"]);
+    machine.run(Task::Return).await.unwrap();
+    machine.assert_runs(OLD, false);
+
+    machine.run(Task::Try).await.unwrap();
+    assert_eq!(machine.run(Task::Confirm).await.unwrap().trial, Some(Trial::Confirmed), "the crash is forgotten");
 }
