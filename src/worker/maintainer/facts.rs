@@ -76,6 +76,6 @@ async fn crash(system: &dyn System, units: &Units) -> Option<Failure> {
 }
 
 pub(crate) async fn describe_crash(system: &dyn System, unit: &Unit) -> Failure {
-    let message = format!("{} exited with the new release", unit.name);
+    let message = format!("{} exited", unit.name);
     Failure { message, log: systemd::log(system, &unit.name).await }
 }

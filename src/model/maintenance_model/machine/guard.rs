@@ -48,7 +48,7 @@ pub enum Verdict {
 /// Decides about a trial.
 pub fn verdict(watch: &Watch) -> Verdict {
     if let Some(unit) = &watch.exited {
-        return Verdict::Revert(format!("{unit} exited with the new release"));
+        return Verdict::Revert(format!("{unit} exited"));
     }
     if watch.request == Some(Request::Return) {
         return Verdict::Revert("the leader ended the trial".to_owned());
@@ -62,7 +62,7 @@ pub fn verdict(watch: &Watch) -> Verdict {
     }
     let minutes = limit.as_secs() / 60;
     Verdict::Revert(match &watch.unready {
-        Some(unit) => format!("{unit} did not become ready with the new release within {minutes} minutes"),
+        Some(unit) => format!("{unit} did not become ready within {minutes} minutes"),
         None => format!("the leader did not confirm the new release within {minutes} minutes"),
     })
 }

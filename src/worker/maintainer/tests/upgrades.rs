@@ -116,7 +116,7 @@ async fn exit_under_the_guard_reverts_with_the_log_of_that_unit() {
     machine.fake.crash(NODE);
     let report = machine.until(|report| report.trial != Some(Trial::Guarded)).await;
     let Some(Trial::Reverted(failure)) = report.trial else { panic!("{report:?}") };
-    assert_eq!(failure.message, "barque-node.service exited with the new release");
+    assert_eq!(failure.message, "barque-node.service exited");
     assert_eq!(failure.log, ["a line of --unit=barque-node.service"]);
     machine.assert_runs(OLD, false);
     assert_eq!(machine.run(Task::Return).await.unwrap().trial, None);
