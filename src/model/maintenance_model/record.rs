@@ -253,6 +253,11 @@ impl Operation {
         !self.has_ended() && self.machines.iter().any(|machine| machine.is_on_trial)
     }
 
+    /// Whether a release is on trial, and may still be taken back. It is not once all machines have passed.
+    pub fn may_take_back(&self, release: &str) -> bool {
+        self.is_on_trial() && self.leads_to(release) && self.phase != Phase::Install
+    }
+
     /// Returns the present order of a machine. The node beside a master has none.
     pub fn order_of(&self, id: &MachineId) -> Option<Order> {
         let machine = self.machines.iter().find(|machine| machine.is(id))?;

@@ -648,7 +648,7 @@ impl Inner {
         }
     }
 
-    fn comparison(&self, options: RepairOptions) -> Comparison {
+    fn comparison(self: &Arc<Self>, options: RepairOptions) -> Comparison {
         Comparison {
             id: self.id,
             raft: self.raft.clone(),
@@ -659,6 +659,7 @@ impl Inner {
             monitor: Arc::clone(&self.monitor),
             counters: Arc::clone(&self.counters),
             options,
+            inner: Arc::clone(self),
         }
     }
 

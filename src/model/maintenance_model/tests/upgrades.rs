@@ -292,3 +292,12 @@ fn fields_of_another_release_are_kept() {
     let record = json!(world.operation());
     assert_eq!((&record["later"], &record["machines"][4]["later"]), (&json!(1), &json!(2)));
 }
+
+#[test]
+fn release_may_be_taken_back_only_until_its_installation_begins() {
+    let mut world = upgrading(FIVE);
+    world.run_to("m2", Step::Passed);
+    assert!(world.operation().may_take_back(NEW) && !world.operation().may_take_back(OLD));
+    world.run_until(|world| world.operation().phase == Phase::Install);
+    assert!(world.operation().is_on_trial() && !world.operation().may_take_back(NEW));
+}

@@ -15,8 +15,10 @@ use tracing::warn;
 use super::checkpoints::{Checkpoint, Checkpoints};
 use super::findings::{Findings, Round};
 use super::message::Digests;
-use super::releases::{RepairOptions, reason_against_repair};
+use super::releases::{RepairOptions, Resignation, reason_against_repair};
+use crate::consensus::Inner;
 use crate::counters::{Counters, count};
+use crate::leadership::transfer;
 use crate::network::{Peers, Request, Response};
 use crate::quorum::is_quorum;
 use crate::rollback::{Halt, Monitor};
@@ -38,12 +40,15 @@ pub struct Comparison {
     pub monitor: Arc<Monitor>,
     pub counters: Arc<Counters>,
     pub options: RepairOptions,
+    /// For the transfer of leadership.
+    pub inner: Arc<Inner>,
 }
 
 impl Comparison {
     /// Compares until it is dropped, and halts this master when it must be repaired.
     pub async fn run(self) {
         let mut samples = VecDeque::new();
+        let mut resignation = Resignation::default();
         loop {
             tokio::time::sleep(COMPARE_EVERY).await;
             if self.replica.shared().level() < state::level::DIGESTS {
@@ -55,8 +60,21 @@ impl Comparison {
             }
             if let Some(reason) = self.round(samples.make_contiguous()).await {
                 self.monitor.halt(Halt::Damaged(reason));
+            } else if self.must_step_aside(&mut resignation) {
+                warn!("transferring leadership, because the state of this master differs from that of a majority");
+                if let Err(error) = transfer::step_aside(&self.inner, None).await {
+                    warn!(%error, "stepped down without a known successor");
+                }
             }
         }
+    }
+
+    /// Whether this master has to give up its leadership after the last round.
+    fn must_step_aside(&self, resignation: &mut Resignation) -> bool {
+        let config = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
+        let voters = config.membership().get_joint_config();
+        let may_step_aside = self.inner.tenure().is_some() && !(self.options.is_on_trial)(&self.replica.shared());
+        resignation.is_due(voters, &self.findings.round(), &self.findings.suspects(), may_step_aside)
     }
 
     /// Returns the reason if this master must halt.

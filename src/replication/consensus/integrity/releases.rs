@@ -1,7 +1,8 @@
 //! When a majority with another digest is no proof of damage, because a release may compute another state from the log.
 //!
 //! Two masters with a faulty release outvote the one that is right. So an outvoted master goes on serving, and reports
-//! the difference, while releases differ or its own release is on trial. It can then still be returned to the old release.
+//! the difference, while its own release is on trial or has no majority against it.
+//! It can then still be returned to the old release.
 //!
 //! The state of a returned master stays wrong. One such master is outvoted by its own release, and repaired as usual. A
 //! majority of them would outvote the master that is right, so that master remembers them as [`Suspects`].
@@ -30,17 +31,22 @@ impl Default for RepairOptions {
     }
 }
 
-/// The masters whose state has differed from this master's while they ran another release, and has not agreed since.
+/// The masters that have left this master's release, whose state has then differed from its own, and has not agreed since.
+///
+/// A master that changes its release before the others suspects none of them, whether it goes forward or back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspects {
     /// The release that this master ran meanwhile.
     release: String,
     masters: BTreeSet<u64>,
+    /// The masters that have agreed with this one while they ran that release. Only they can become suspects.
+    #[serde(default)]
+    shared_release: BTreeSet<u64>,
 }
 
 impl Suspects {
     pub fn is_empty(&self) -> bool {
-        self.masters.is_empty()
+        self.masters.is_empty() && self.shared_release.is_empty()
     }
 
     pub fn contains(&self, id: u64) -> bool {
@@ -49,13 +55,29 @@ impl Suspects {
 
     /// The suspects after a start with `release`. A master that has changed its release may itself be the wrong one.
     pub fn after_start(&self, release: &str) -> Self {
-        let masters = if self.release == release { self.masters.clone() } else { BTreeSet::new() };
-        Self { release: release.to_owned(), masters }
+        if self.release == release {
+            return self.clone();
+        }
+        Self { release: release.to_owned(), ..Self::default() }
     }
 
     pub fn update(&mut self, round: &Round, is_member: impl Fn(u64) -> bool) {
-        self.masters.extend(round.differing.intersection(&round.other_release));
+        // `agreeing` always has this master itself.
+        if round.agreeing.len() > 1 {
+            self.shared_release.extend(round.agreeing.difference(&round.other_release));
+        }
+        self.shared_release.retain(|id| is_member(*id));
+        for id in round.differing.intersection(&round.other_release) {
+            if self.shared_release.contains(id) {
+                self.masters.insert(*id);
+            }
+        }
         self.masters.retain(|id| is_member(*id) && !round.agreeing.contains(id));
+    }
+
+    /// Whether the suspects that differ in `round` are a quorum.
+    fn are_majority(&self, voters: &[BTreeSet<u64>], round: &Round) -> bool {
+        is_quorum(voters, &(&round.differing & &self.masters))
     }
 }
 
@@ -66,17 +88,48 @@ pub fn reason_against_repair(
     suspects: &Suspects,
     is_on_trial: bool,
 ) -> Option<&'static str> {
-    if !round.other_release.is_empty() {
+    if !is_quorum(voters, &(&round.differing - &round.other_release)) {
         return Some("the masters run different releases");
     }
     if is_on_trial {
         return Some("its release is on trial");
     }
-    let differing_suspects = round.differing.intersection(&suspects.masters).copied().collect();
-    if is_quorum(voters, &differing_suspects) {
+    if suspects.are_majority(voters, round) {
         return Some("that majority ran another release when the difference began");
     }
     None
+}
+
+/// Decides when a leader that is outvoted, and not repaired, gives up its leadership. Pure.
+///
+/// A leader on trial stays, because the upgrade moves leadership itself. So does one that only suspects outvote, because
+/// its state is the one to keep. Any other steps aside once for each difference, so that leadership comes to rest.
+#[derive(Default)]
+pub struct Resignation {
+    has_stepped_aside: bool,
+}
+
+impl Resignation {
+    /// Takes note of a round, and returns whether this master has to step aside now. `may_step_aside` says that it leads,
+    /// and that its release is not on trial.
+    pub fn is_due(
+        &mut self,
+        voters: &[BTreeSet<u64>],
+        round: &Round,
+        suspects: &Suspects,
+        may_step_aside: bool,
+    ) -> bool {
+        let Some((_, is_confirmed)) = round.verdict else { return false };
+        if is_confirmed {
+            self.has_stepped_aside = false;
+            return false;
+        }
+        if self.has_stepped_aside || !may_step_aside || suspects.are_majority(voters, round) {
+            return false;
+        }
+        self.has_stepped_aside = true;
+        true
+    }
 }
 
 #[cfg(test)]
@@ -87,8 +140,11 @@ mod tests {
     struct Master(Suspects);
 
     impl Master {
+        /// All three run the release, and agree.
         fn start(release: &str) -> Self {
-            Self(Suspects::default().after_start(release))
+            let mut master = Self(Suspects::default().after_start(release));
+            master.compare(&[], &[]);
+            master
         }
 
         fn restart(&self, release: &str) -> Self {
@@ -101,6 +157,7 @@ mod tests {
                 agreeing: (1..=3).filter(|id| !differing.contains(id)).collect(),
                 differing: differing.iter().copied().collect(),
                 other_release: other_release.iter().copied().collect(),
+                verdict: Some((7, differing.len() < 2)),
                 ..Round::default()
             };
             self.0.update(&round, |_| true);
@@ -122,7 +179,7 @@ mod tests {
 
     #[test]
     fn master_that_diverged_on_trial_is_repaired_after_its_return() {
-        let mut master = Master::start("new");
+        let mut master = Master::start("old").restart("new");
         assert!(!master.is_repaired_when_outvoted(&[2, 3], true));
         assert!(master.restart("old").is_repaired_when_outvoted(&[], false));
     }
@@ -144,5 +201,47 @@ mod tests {
         let mut master = Master::start("old");
         assert!(!master.is_repaired_when_outvoted(&[2], false));
         assert!(master.is_repaired_when_outvoted(&[], false));
+    }
+
+    #[test]
+    fn master_that_changed_its_release_first_is_repaired_once_the_others_have_followed() {
+        let mut master = Master::start("one").restart("another");
+        master.compare(&[], &[2, 3]);
+        assert!(!master.is_repaired_when_outvoted(&[2, 3], false));
+        assert!(!master.is_repaired_when_outvoted(&[3], false));
+        assert!(master.is_repaired_when_outvoted(&[], false));
+    }
+
+    #[test]
+    fn masters_that_left_the_release_during_a_restart_of_this_one_become_suspects() {
+        let mut master = Master::start("old").restart("old");
+        assert!(!master.is_repaired_when_outvoted(&[2, 3], false));
+        assert!(!master.is_repaired_when_outvoted(&[], false));
+    }
+
+    #[test]
+    fn other_release_outside_the_majority_does_not_prevent_a_repair() {
+        assert!(Master::start("old").is_repaired_when_outvoted(&[4], false), "a learner");
+        let mut master = Master::start("old");
+        let round = master.compare(&[2, 3, 4, 5], &[5]);
+        assert_eq!(reason_against_repair(&[(1..=5).collect()], &round, &master.0, false), None);
+    }
+
+    #[test]
+    fn spared_leader_steps_aside_once_for_each_difference_unless_suspects_outvote_it() {
+        let voters = [BTreeSet::from([1, 2, 3])];
+        let mut resignation = Resignation::default();
+        let mut is_due = |master: &mut Master, differing: &[u64], may_step_aside| {
+            let round = master.compare(differing, &[2, 3]);
+            resignation.is_due(&voters, &round, &master.0, may_step_aside)
+        };
+        assert!(!is_due(&mut Master::start("old"), &[2, 3], true));
+
+        let mut first = Master::start("old").restart("new");
+        assert!(!is_due(&mut first, &[2, 3], false));
+        assert!(is_due(&mut first, &[2, 3], true));
+        assert!(!is_due(&mut first, &[2, 3], true), "it was elected again");
+        assert!(!is_due(&mut first, &[], true));
+        assert!(is_due(&mut first, &[2, 3], true));
     }
 }

@@ -34,7 +34,7 @@ const STORE_EVERY: Duration = Duration::from_secs(30);
 pub fn options(dir: &Path, cluster: String) -> RepairOptions {
     let is_on_trial = move |state: &state::State| {
         let Some(operation) = maintenance::records::operation(state, &cluster) else { return false };
-        operation.is_on_trial() && operation.release.as_deref() == Some(versions::release())
+        operation.may_take_back(versions::release())
     };
     RepairOptions { last_known: RepairFile::load(dir).last_known, is_on_trial: Arc::new(is_on_trial) }
 }
