@@ -60,6 +60,15 @@ pub enum OperationState {
     Ended,
 }
 
+impl MaintenanceFacts {
+    /// The operation that has not ended. The machines that it has stopped count as down, also while it is halted.
+    pub fn unfinished_operation(&self) -> Option<&OperationFacts> {
+        self.operation
+            .as_ref()
+            .filter(|operation| operation.is_advancing() || operation.state == OperationState::Halted)
+    }
+}
+
 impl OperationFacts {
     /// Whether it stops machines by itself.
     pub fn is_advancing(&self) -> bool {

@@ -174,7 +174,7 @@ impl Departure {
             progress.note(plan_model::NO_MOVES);
         }
         let draining = async {
-            drain::run(&self.client, name, patience, progress).await?;
+            drain::run(&self.client, name, drain::Caller::Node, patience, progress).await?;
             drain::await_takeovers(&self.client, name, &workloads.last_copies, timeout).await?;
             images::await_copies(&self.client, name, accept_data_loss || force, timeout).await
         };

@@ -33,7 +33,7 @@ pub fn from_leader(leader: &Facts) -> Cluster {
     cluster(leader, masters, leader.quorum && connected > voters(leader) / 2)
 }
 
-/// Returns the facts that a survey of all masters has. They include no volumes and no stopped machines.
+/// Returns the facts that a survey of all masters has. They include no volumes.
 pub fn from_observation(seen: &Observation) -> Cluster {
     let mut masters = Vec::new();
     for master in &seen.masters {
@@ -45,7 +45,12 @@ pub fn from_observation(seen: &Observation) -> Cluster {
             has_different_state: member.is_some_and(|member| has_different_state(&seen.cluster, member)),
         });
     }
-    cluster(&seen.cluster, masters, seen.cluster.quorum && !seen.lacks_quorum())
+    let mut cluster = cluster(&seen.cluster, masters, seen.cluster.quorum && !seen.lacks_quorum());
+    if let Some(operation) = seen.cluster.maintenance.unfinished_operation() {
+        cluster.stopped_masters.extend(operation.stopped_masters.iter().cloned());
+        cluster.stopped_nodes.extend(operation.stopped_nodes.iter().cloned());
+    }
+    cluster
 }
 
 fn cluster(view: &Facts, mut masters: Vec<Master>, has_quorum: bool) -> Cluster {
@@ -222,5 +227,20 @@ mod tests {
         });
         let masters = ["m1", "m2", "m3"].map(Master::voter).to_vec();
         assert_eq!(from_observation(&seen), Cluster { has_quorum: true, masters, ..Cluster::default() });
+    }
+
+    #[test]
+    fn survey_has_the_machines_that_an_unfinished_operation_has_stopped() {
+        for (state, counts) in [("running", true), ("returning", true), ("halted", true), ("returned", false)] {
+            let operation = json!({"state": state, "stopped_masters": ["m2"], "stopped_nodes": ["n1"]});
+            let seen = observed(|views| {
+                for view in views {
+                    view["maintenance"] = json!({"operation": operation});
+                }
+            });
+            let cluster = from_observation(&seen);
+            assert_eq!(cluster.stopped_masters.contains("m2"), counts, "{state}");
+            assert_eq!(cluster.stopped_nodes.contains("n1"), counts, "{state}");
+        }
     }
 }

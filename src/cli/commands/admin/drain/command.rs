@@ -7,11 +7,11 @@ use client::Client;
 use explain::text::{self, names, paragraph, printable};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use maintenance_model::stop::Verdict;
-use rollout_model::annotations;
+use plan_model::kept_in_empty_dirs;
 
-use super::{Drained, Evicted, Patience, evictions, is_daemon, is_ending, is_unmanaged, pods, readiness};
+use super::{Caller, Drained, Evicted, Patience, evictions, is_daemon, is_ending, is_unmanaged, pods, readiness};
+use crate::admin::quorum;
 use crate::admin::volume::{is_ready, list};
-use crate::admin::{ingress, quorum};
 use crate::args::DrainArgs;
 use crate::insight::request;
 use crate::progress::{self, Progress};
@@ -124,24 +124,11 @@ fn losses(pods: &[Pod]) -> Vec<String> {
     losses
 }
 
-/// The names of the emptyDirs whose data may matter. Data in memory survives no reboot anyway, and a pod that allows
-/// rebalancing has declared its data disposable.
-fn kept_in_empty_dirs(pod: &Pod) -> Vec<&str> {
-    if annotations::rebalance(&pod.metadata) == Some(true) || ingress::is_own_pod(pod) {
-        return Vec::new();
-    }
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let on_disk = volumes.filter(|volume| {
-        volume.empty_dir.as_ref().is_some_and(|source| source.medium.as_deref().unwrap_or_default().is_empty())
-    });
-    on_disk.map(|volume| volume.name.as_str()).collect()
-}
-
 async fn drain(client: &Client, node: &str, patience: Patience) -> Result<Drained, Error> {
     let mut progress = Progress::new();
     progress.begin(&format!("drain node {node}"));
     let outcome = tokio::select! {
-        outcome = quorum::guard(client, evictions::run(client, node, patience, &mut progress)) => outcome,
+        outcome = quorum::guard(client, evictions::run(client, node, Caller::Administrator, patience, &mut progress)) => outcome,
         Ok(()) = tokio::signal::ctrl_c() => {
             Err(Error::Failed("interrupted; moves that have begun go on".to_owned()))
         }

@@ -11,9 +11,10 @@ use explain::text::{counted, printable};
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use maintenance_model::annotations::CORDONED;
 use rollout_model::annotations::{EVICTION, MOVE};
 use rollout_model::{Cause, Failure, Mark, Moving};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -42,6 +43,27 @@ pub struct Patience {
     pub wait_for_exit: bool,
     /// Whether the drain stops at a pod whose replacement has failed to start, instead of evicting that pod.
     pub spares_last_working_pods: bool,
+}
+
+/// Whose credentials a drain uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Caller {
+    /// The drain takes over the cordon of a rolling reboot, which then does not lift it.
+    Administrator,
+    /// The node's own, which may not change the annotations of a rolling reboot.
+    Node,
+}
+
+impl Caller {
+    /// The merge patch that cordons the node.
+    fn cordon(self) -> Value {
+        match self {
+            Self::Administrator => {
+                json!({"metadata": {"annotations": {CORDONED: null}}, "spec": {"unschedulable": true}})
+            }
+            Self::Node => json!({"spec": {"unschedulable": true}}),
+        }
+    }
 }
 
 /// The result of a drain that has ended.
@@ -79,10 +101,16 @@ impl Stage {
 }
 
 /// Drains a node.
-pub async fn run(client: &Client, node: &str, patience: Patience, progress: &mut Progress) -> Result<Drained, Error> {
+pub async fn run(
+    client: &Client,
+    node: &str,
+    caller: Caller,
+    patience: Patience,
+    progress: &mut Progress,
+) -> Result<Drained, Error> {
     let began = Instant::now();
     let path = format!("/api/v1/nodes/{node}");
-    client.patch(&path, PatchKind::Merge, &json!({"spec": {"unschedulable": true}})).await?;
+    client.patch(&path, PatchKind::Merge, &caller.cordon()).await?;
     // Only these: a controller whose pods tolerate the cordon would otherwise keep the drain from ending.
     let wanted: BTreeSet<Evicted> = evictable(client, node).await?.iter().map(Evicted::of).collect();
     let turns = Turns::new(patience.spares_last_working_pods);
@@ -306,5 +334,14 @@ mod tests {
         assert_eq!(stage(Cause::Rebalancing, false), Stage::Moving);
         assert_eq!(stage(Cause::Drain, true), Stage::Due(Some("no\\u{1b}[2J room".to_owned())));
         assert_eq!(stage(Cause::Rebalancing, true), Stage::Due(None));
+    }
+
+    #[test]
+    fn only_an_administrator_takes_over_the_cordon_of_a_reboot() {
+        for (caller, expected) in [(Caller::Administrator, Some(&Value::Null)), (Caller::Node, None)] {
+            let patch = caller.cordon();
+            assert_eq!(patch["spec"]["unschedulable"], true);
+            assert_eq!(patch["metadata"]["annotations"].get(CORDONED), expected);
+        }
     }
 }

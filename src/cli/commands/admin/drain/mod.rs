@@ -6,16 +6,18 @@ mod evictions;
 mod readiness;
 mod turns;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use client::Client;
-pub use evictions::{Drained, Patience, run};
+pub use evictions::{Caller, Drained, Patience, run};
+use health::maintenance::MaintenanceFacts;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use maintenance_model::stop::{self, Action, Stop, Volume};
 use objects::pod_phase;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::Error;
@@ -58,7 +60,8 @@ impl Evicted {
 /// Reads what a node has that leaves the cluster.
 pub async fn survey(client: &Client, node: &str) -> Result<Workloads, Error> {
     let volumes = Volumes::fetch(client).await?.stop_facts();
-    Ok(classify(&pods(client, node).await?, lost_volumes(node, volumes)))
+    let stopped = stopped_nodes(client, node, &volumes).await?;
+    Ok(classify(&pods(client, node).await?, lost_volumes(node, volumes, stopped)))
 }
 
 /// Waits until other nodes have taken over the replicated volumes of a drained node, except those that are `given_up`.
@@ -68,7 +71,8 @@ pub async fn await_takeovers(client: &Client, node: &str, given_up: &[String], t
         let mut volumes = Volumes::fetch(client).await?.stop_facts();
         volumes.retain(|volume| volume.is_replicated() && !given_up.contains(&volume.name));
         let served = volumes.iter().find(|volume| volume.has_primary_on(node)).cloned();
-        let Some(volume) = served.or_else(|| lost_volumes(node, volumes).pop()) else { return Ok(()) };
+        let stopped = stopped_nodes(client, node, &volumes).await?;
+        let Some(volume) = served.or_else(|| lost_volumes(node, volumes, stopped).pop()) else { return Ok(()) };
         if Instant::now() >= end {
             let remedy = "see `barque volume list`, and uncordon the node with its other copy";
             return Err(Error::Failed(format!("no other node has taken over {}: {remedy}", describe(&volume))));
@@ -77,9 +81,29 @@ pub async fn await_takeovers(client: &Client, node: &str, given_up: &[String], t
     }
 }
 
+/// Reads which nodes an operation has stopped, if that matters for a volume of `node`.
+async fn stopped_nodes(client: &Client, node: &str, volumes: &[Volume]) -> Result<BTreeSet<String>, Error> {
+    if !volumes.iter().any(|volume| volume.is_replicated() && volume.is_on(node)) {
+        return Ok(BTreeSet::new());
+    }
+    match client.get("/barque/v1/status").await {
+        Ok(status) => Ok(stopped_nodes_in(&status)),
+        // Whoever may not read the status can still leave.
+        Err(error) if error.code() == Some(403) => Ok(BTreeSet::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the stopped nodes in a master's status. That of release 0.4.0 has none.
+fn stopped_nodes_in(status: &Value) -> BTreeSet<String> {
+    let facts: MaintenanceFacts = serde_json::from_value(status["maintenance"].clone()).unwrap_or_default();
+    let Some(operation) = facts.unfinished_operation() else { return BTreeSet::new() };
+    operation.stopped_nodes.iter().cloned().collect()
+}
+
 /// Returns the volumes whose data would leave the cluster with a node.
-fn lost_volumes(node: &str, volumes: Vec<Volume>) -> Vec<Volume> {
-    let cluster = stop::Cluster { volumes, ..stop::Cluster::default() };
+fn lost_volumes(node: &str, volumes: Vec<Volume>, stopped_nodes: BTreeSet<String>) -> Vec<Volume> {
+    let cluster = stop::Cluster { volumes, stopped_nodes, ..stop::Cluster::default() };
     stop::decide(&cluster, &Stop::new(Action::Leave, None, Some(node))).lost_volumes
 }
 
@@ -142,10 +166,7 @@ async fn pods(client: &Client, node: &str) -> Result<Vec<Pod>, client::Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use k8s_openapi::api::core::v1::PersistentVolume;
-    use serde_json::Value;
 
     use super::*;
 
@@ -180,8 +201,17 @@ mod tests {
             let spec = json!({"claimRef": claim, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
             let volume = views::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap();
             let volumes = Volumes { all: vec![volume, PersistentVolume::default()], ready: BTreeSet::new() };
-            let losses = classify(&[], lost_volumes("n1", volumes.stop_facts())).losses;
+            let losses = classify(&[], lost_volumes("n1", volumes.stop_facts(), BTreeSet::new())).losses;
             assert_eq!(losses, if is_lost { &["local volume v of claim shop/db"][..] } else { &[] }, "{nodes}");
         }
+    }
+
+    #[test]
+    fn copy_on_a_node_that_an_operation_has_stopped_does_not_keep_a_volume() {
+        let holders = ["a", "b"].map(|node| stop::Holder { node: node.to_owned(), is_current: true }).to_vec();
+        let volume = Volume { holders, ..Volume::default() };
+        let rebooting = json!({"maintenance": {"operation": {"state": "running", "stopped_nodes": ["b"]}}});
+        assert_eq!(lost_volumes("a", vec![volume.clone()], stopped_nodes_in(&rebooting)).len(), 1);
+        assert!(lost_volumes("a", vec![volume], stopped_nodes_in(&json!({}))).is_empty());
     }
 }

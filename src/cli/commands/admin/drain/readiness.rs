@@ -49,6 +49,7 @@ pub fn outages(verdict: &Verdict) -> String {
     for outage in &verdict.outages {
         match outage {
             Outage::Api { .. } => lines.push(outage.to_string()),
+            Outage::Workload(workload) if workload.harm == Harm::JobFails => lines.push(outage.to_string()),
             // Deleted pods are listed with the other losses.
             Outage::Workload(workload) if workload.harm == Harm::Deleted => {}
             Outage::Workload(workload) if workload.harm == Harm::LacksPodUntilBack => short.push(&workload.name),
@@ -108,6 +109,7 @@ mod tests {
             outages: vec![
                 Outage::Api { master: "m1".into(), voters: 1 },
                 workload("Pod a/bare", Harm::Deleted),
+                workload("Job a/migrate", Harm::JobFails),
                 workload("Deployment a/web", Harm::DownUntilReplaced),
                 workload("StatefulSet a/db", Harm::LacksPodUntilBack),
             ],
@@ -116,6 +118,7 @@ mod tests {
         let text = outages(&verdict);
         assert!(text.contains("The API is down") && text.contains("No pod of Deployment a/web is ready"), "{text}");
         assert!(text.contains("A pod of StatefulSet a/db stops") && !text.contains("bare"), "{text}");
+        assert!(text.contains("Job a/migrate would be aborted"), "{text}");
         assert_eq!(outages(&Verdict::default()) + &obstacles(&verdict), "");
     }
 }

@@ -80,7 +80,9 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
 
 /// Why no master may be restarted with the release. The administrator may pick any, so the decision names none.
 fn obstacles_to_restart(cluster: &Cluster, facts: &stop::Cluster, own: &Release) -> Vec<String> {
-    let verdict = stop::decide(facts, &Stop::new(Action::Restart, None, None));
+    let mut verdict = stop::decide(facts, &Stop::new(Action::Restart, None, None));
+    // A bad release may be why most nodes are down, and then these restarts are the cure.
+    verdict.obstacles.retain(|obstacle| *obstacle != stop::Obstacle::EvictionsPaused);
     cluster.incompatibility(own).into_iter().chain(verdict.obstacles.iter().map(ToString::to_string)).collect()
 }
 
@@ -233,4 +235,19 @@ async fn release(client: &Client, address: &Address, view: Option<&Value>) -> Re
 /// Barque's part of a version such as `v1.37.0+barque.0.2.0`.
 fn barque_version(version: &Value) -> Option<String> {
     Some(version.as_str()?.split_once(VERSION_MARK)?.1.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paused_evictions_do_not_hide_the_next_step() {
+        let cluster =
+            Cluster { level: 1, quorum: true, masters: Vec::new(), nodes: Vec::new(), downgrade_limits: Vec::new() };
+        let mut facts = stop::Cluster { has_quorum: true, are_evictions_paused: true, ..stop::Cluster::default() };
+        assert!(obstacles_to_restart(&cluster, &facts, &own()).is_empty());
+        facts.is_restoring = true;
+        assert_eq!(obstacles_to_restart(&cluster, &facts, &own()), [stop::Obstacle::Restore.to_string()]);
+    }
 }

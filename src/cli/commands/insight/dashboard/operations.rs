@@ -46,9 +46,10 @@ impl Commands for CommandLine {
     }
 
     fn drain<'a>(&self, client: &'a Client, node: &'a str) -> Outcome<'a, Vec<String>> {
-        outcome(
-            async move { Ok(drain::run(client, node, DRAIN_PATIENCE, &mut Progress::silent()).await?.failed_moves) },
-        )
+        outcome(async move {
+            let caller = drain::Caller::Administrator;
+            Ok(drain::run(client, node, caller, DRAIN_PATIENCE, &mut Progress::silent()).await?.failed_moves)
+        })
     }
 
     fn plan_undelete<'a>(
