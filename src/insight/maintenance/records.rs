@@ -41,6 +41,11 @@ pub fn schedule(state: &State, cluster: &str) -> Option<Arc<ScheduleRecord>> {
     read::<ScheduleRecord>(state, &schedule_key()).filter(|record| record.cluster == cluster)
 }
 
+/// Whether there is a schedule from before the cluster was restored or rebuilt.
+pub(crate) fn has_foreign_schedule(state: &State, cluster: &str) -> bool {
+    read::<ScheduleRecord>(state, &schedule_key()).is_some_and(|record| record.cluster != cluster)
+}
+
 pub(crate) fn operation_of_any_cluster(state: &State) -> Option<Arc<Operation>> {
     read(state, &operation_key())
 }

@@ -24,6 +24,9 @@ const CONTROL_ATTEMPTS_MAX: usize = 10;
 
 const UNPLANNED: &str = "its drain could not be planned in advance, so its outages are checked at its turn";
 
+const SCHEDULE_DROPPED: &str = "The schedule of reboots ended when the cluster was restored or rebuilt: set it again \
+    with `barque reboot schedule`.";
+
 /// The reboots and upgrades of a cluster, on one master.
 pub struct Service {
     pub(crate) environment: Arc<dyn Environment>,
@@ -183,7 +186,11 @@ impl Service {
     fn status_at(&self, state: &State) -> api::Status {
         let operation = records::operation(state, &self.cluster);
         let schedule = records::schedule(state, &self.cluster);
-        status::of(operation.as_deref(), schedule.as_deref(), self.environment.now())
+        let mut status = status::of(operation.as_deref(), schedule.as_deref(), self.environment.now());
+        if records::has_foreign_schedule(state, &self.cluster) {
+            status.schedule_problem = Some(SCHEDULE_DROPPED.to_owned());
+        }
+        status
     }
 }
 

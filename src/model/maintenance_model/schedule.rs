@@ -9,7 +9,7 @@ use objects::schedule::{Schedule as Cron, zone};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::{RebootRequest, Schedule, StartOptions, State};
+use crate::api::{Kind, RebootRequest, Schedule, StartOptions, State};
 use crate::record::Operation;
 use crate::text;
 
@@ -29,8 +29,19 @@ pub struct ScheduleRecord {
     pub schedule: Schedule,
     /// See [`schedule_problem`](crate::start::schedule_problem).
     pub problem: Option<String>,
+    /// The id of the last operation when the problem was found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem_follows: Option<String>,
     #[serde(flatten)]
     pub unknown: BTreeMap<String, Value>,
+}
+
+impl ScheduleRecord {
+    /// Whether it has a problem, and a reboot has succeeded since. The next window finds a problem that remains.
+    pub fn has_outdated_problem(&self, last: &Operation) -> bool {
+        let is_later = self.problem_follows.as_ref() != Some(&last.id);
+        self.problem.is_some() && is_later && last.kind == Kind::Reboot && last.state() == State::Succeeded
+    }
 }
 
 /// A time in which reboots may begin.
@@ -91,10 +102,21 @@ fn parse(schedule: &Schedule) -> Result<(Cron, TimeZone), String> {
     if schedule.cron.starts_with("@every") {
         return Err(invalid("@every names no time of day"));
     }
-    let cron = Cron::parse(&schedule.cron).map_err(|reason| invalid(&reason))?;
+    let cron = Cron::parse(&schedule.cron).map_err(|reason| invalid(&reword(reason)))?;
     let zone = zone(schedule.time_zone.as_deref().unwrap_or_default())
         .map_err(|reason| format!("{}: use a name such as Europe/Berlin", text::line(&reason)))?;
     Ok((cron, zone))
+}
+
+/// Replaces the parser's least helpful messages. It keeps them for CronJobs, because they are those of Kubernetes.
+fn reword(reason: String) -> String {
+    if reason.contains("above maximum (6)") {
+        return "the days of the week are 0 to 6, and Sunday is 0 or sun".to_owned();
+    }
+    match reason.strip_prefix("failed to parse int from ").and_then(|rest| rest.split_once(": strconv")) {
+        Some((word, _)) => format!("{word:?} is no number, and no name that its field allows"),
+        None => reason,
+    }
 }
 
 fn invalid(reason: &str) -> String {

@@ -76,10 +76,13 @@ pub fn noun(kind: Kind) -> &'static str {
 /// The state of an operation in a sentence, with its reason.
 pub fn headline(operation: &OperationStatus) -> String {
     let target = operation.release.as_ref().map(|release| format!(" to {release}")).unwrap_or_default();
+    let are_all_skipped =
+        !operation.machines.is_empty() && operation.machines.iter().all(|machine| machine.step == "skipped");
     let state = match operation.state {
         State::Running => "is running",
         State::Returning => "is being taken back",
         State::Halted => "has halted",
+        State::Succeeded if are_all_skipped => "has ended with every machine skipped",
         State::Succeeded => "has succeeded",
         State::Returned => "has failed, and every machine runs its previous release",
         State::Cancelled => "was cancelled",
@@ -90,7 +93,11 @@ pub fn headline(operation: &OperationStatus) -> String {
 
 /// The schedule of reboots, its window and its problem.
 pub fn schedule_sentences(status: &Status, now: Timestamp) -> Vec<String> {
-    let Some(schedule) = &status.schedule else { return vec!["No reboots are scheduled.".to_owned()] };
+    let Some(schedule) = &status.schedule else {
+        let mut sentences = vec!["No reboots are scheduled.".to_owned()];
+        sentences.extend(status.schedule_problem.clone());
+        return sentences;
+    };
     let length = SignedDuration::from_secs(i64::try_from(schedule.window_seconds).unwrap_or(i64::MAX));
     let zone = schedule.time_zone.as_deref().unwrap_or("UTC");
     let mut sentences =
@@ -100,12 +107,22 @@ pub fn schedule_sentences(status: &Status, now: Timestamp) -> Vec<String> {
     }
     if let Some(opening) = status.window {
         let words = if opening <= now { "The window has been open since" } else { "The next window opens at" };
-        sentences.push(format!("{words} {} UTC.", opening.strftime("%Y-%m-%d %H:%M")));
+        sentences.push(format!("{words} {}.", time_in(opening, zone)));
     }
     if let Some(problem) = &status.schedule_problem {
         sentences.push(format!("The last window rebooted nothing: {problem}"));
     }
     sentences
+}
+
+/// A time in the schedule's zone, and in UTC.
+fn time_in(time: Timestamp, zone: &str) -> String {
+    const FORMAT: &str = "%Y-%m-%d %H:%M";
+    let utc = format!("{} UTC", time.strftime(FORMAT));
+    match objects::schedule::zone(zone) {
+        Ok(rules) if zone != "UTC" => format!("{} {zone} ({utc})", time.to_zoned(rules).strftime(FORMAT)),
+        _ => utc,
+    }
 }
 
 #[cfg(test)]
@@ -136,5 +153,20 @@ mod tests {
         assert!(before[0].ends_with("`0 3 * * sun` (UTC), for 3h."), "{before:?}");
         assert_eq!(before[1], "The next window opens at 1970-01-01 00:01 UTC.");
         assert!(schedule_sentences(&status, Timestamp::constant(61, 0))[1].starts_with("The window has been open"));
+    }
+
+    #[test]
+    fn absent_schedule_is_shown_with_its_reason() {
+        let status = Status { schedule_problem: Some("It ended.".to_owned()), ..Status::default() };
+        assert_eq!(schedule_sentences(&status, Timestamp::UNIX_EPOCH), ["No reboots are scheduled.", "It ended."]);
+    }
+
+    #[test]
+    fn window_is_shown_in_the_time_zone_of_its_schedule() {
+        let schedule = Schedule { time_zone: Some("America/Los_Angeles".into()), ..Schedule::default() };
+        let window = "2027-01-05T05:00:00Z".parse().ok();
+        let status = Status { schedule: Some(schedule), window, ..Status::default() };
+        let expected = "The next window opens at 2027-01-04 21:00 America/Los_Angeles (2027-01-05 05:00 UTC).";
+        assert_eq!(schedule_sentences(&status, Timestamp::UNIX_EPOCH)[1], expected);
     }
 }

@@ -25,6 +25,10 @@ impl Leader {
         let Some(record) = records::schedule(state, cluster) else { return Ok(None) };
         let now = self.service.environment.now();
         let last = records::operation(state, cluster);
+        if last.as_deref().is_some_and(|last| record.has_outdated_problem(last)) {
+            self.clear_problem(state, &record).await?;
+            return Ok(Some(Duration::ZERO));
+        }
         if let Some(window) = schedule::due(&record.schedule, last.as_deref(), now) {
             // A survey asks every machine, so even a failed one is not repeated at once.
             if let Err(error) = self.start_scheduled(state, &record, window).await {
@@ -50,7 +54,9 @@ impl Leader {
         let mut changes = Vec::new();
         let problem = start::schedule_problem(&start);
         if problem != record.problem {
-            changes.push(records::put(records::schedule_key(), &ScheduleRecord { problem, ..record.clone() }));
+            let problem_follows = last.as_ref().map(|last| last.id.clone());
+            let changed = ScheduleRecord { problem, problem_follows, ..record.clone() };
+            changes.push(records::put(records::schedule_key(), &changed));
         }
         if let Some(operation) = &start.operation {
             changes.push(records::put(records::operation_key(), operation));
@@ -65,6 +71,14 @@ impl Leader {
             info!(operation = operation.id, "started the scheduled reboots");
         }
         Ok(())
+    }
+
+    async fn clear_problem(&self, state: &State, record: &ScheduleRecord) -> Result<(), String> {
+        let cleared = ScheduleRecord { problem: None, problem_follows: None, ..record.clone() };
+        let change = records::put(records::schedule_key(), &cleared).map_err(|status| status.message)?;
+        let unchanged = records::unchanged(state, records::schedule_key());
+        let written = self.store.transact(vec![unchanged], vec![change]).await;
+        written.map(drop).map_err(|error| format!("failed to clear the problem of the schedule: {error}"))
     }
 
     /// Deletes the operation of another epoch. The backup that had it also has its cordons, which nobody else would lift.

@@ -66,7 +66,7 @@ fn show(status: &Status, format: Output) {
             Some(operation) => table::render(operation, now),
             None => "No reboot or upgrade has run yet.\n".to_owned(),
         };
-        if status.schedule.is_some() {
+        if status.schedule.is_some() || status.schedule_problem.is_some() {
             text.push('\n');
             text += &table::render_schedule(status, now);
         }

@@ -10,6 +10,7 @@ use maintenance_model::decision::NodeChange;
 use maintenance_model::orders::Task;
 use maintenance_model::package::{Format, Package};
 use maintenance_model::record::{MachineId, Operation, Step};
+use maintenance_model::schedule::ScheduleRecord;
 use objects::{Resource, Status};
 use serde_json::json;
 
@@ -200,4 +201,50 @@ async fn nothing_starts_below_the_level_or_over_an_operation_that_cannot_be_read
         let refusal = site.service("m1").reboot("admin".to_owned(), request).await.unwrap_err();
         assert!(refusal.code == 409 && refusal.message.contains(remedy), "{refusal:?}");
     }
+}
+
+fn weekly() -> Schedule {
+    Schedule { cron: "0 3 * * sun".to_owned(), window_seconds: 60, ..Schedule::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_schedule_is_written_below_the_level() {
+    let site = Site::new();
+    let request = ScheduleRequest { schedule: Some(weekly()) };
+    assert_eq!(site.service("m1").schedule("admin".to_owned(), request).await.unwrap_err().code, 409);
+    assert!(site.store.current().get(&records::schedule_key()).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn problem_of_the_schedule_ends_with_a_later_reboot_that_succeeds() {
+    let site = Site::running();
+    let earlier = site.reboot(&["n1"]).await.operation;
+    site.wait_for(State::Succeeded).await;
+    let record = ScheduleRecord {
+        cluster: CLUSTER.to_owned(),
+        schedule: weekly(),
+        problem: Some("Machine n2 was left out.".to_owned()),
+        problem_follows: earlier,
+        ..ScheduleRecord::default()
+    };
+    site.log.write(vec![records::put(records::schedule_key(), &record).unwrap()]);
+    let has_problem = || records::schedule(&site.store.current(), CLUSTER).unwrap().problem.is_some();
+    tokio::time::sleep(10 * super::PASS_PAUSE).await;
+    assert!(has_problem());
+
+    site.reboot(&["n2"]).await;
+    site.wait_until(|| !has_problem()).await;
+    assert!(site.now() < site.service("m2").status().await.unwrap().window.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_says_that_a_schedule_of_another_epoch_has_ended() {
+    let site = Site::running();
+    let record = ScheduleRecord { cluster: "former".to_owned(), schedule: weekly(), ..ScheduleRecord::default() };
+    site.log.write(vec![records::put(records::schedule_key(), &record).unwrap()]);
+    let status = site.service("m2").status().await.unwrap();
+    assert!(status.schedule.is_none() && status.schedule_problem.unwrap().contains("restored"));
+
+    let removed = site.service("m2").schedule("admin".to_owned(), ScheduleRequest::default()).await;
+    assert_eq!(removed.unwrap().schedule_problem, None);
 }
