@@ -140,4 +140,5 @@ failover:
   watchdogDevice: null
 
 # What `barque reboot` and `barque upgrade apply` may do to this machine: all, restart (no uploaded packages) or none.
-maintenance: all
+# Defaults to all. Release 0.4.0 does not start with this key.
+# maintenance: all

@@ -453,6 +453,13 @@ mod tests {
         assert_eq!((node.masters.len(), node.port, node.runtime), (3, Some(10_250), Some(RuntimeChoice::Docker)));
     }
 
+    #[test]
+    fn sample_files_do_not_set_the_key_that_release_0_4_0_refuses() {
+        for sample in [include_str!("../../../../config/master.yaml"), include_str!("../../../../config/node.yaml")] {
+            assert!(sample.contains("\n# maintenance: ") && !sample.contains("\nmaintenance:"));
+        }
+    }
+
     fn parsed<T: serde::de::DeserializeOwned>(yaml: &str) -> T {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file.yaml");
