@@ -111,7 +111,26 @@ pub(crate) async fn reboot(system: &dyn System) -> Result<(), String> {
     if output.code.is_none_or(|code| code == 0) || is_shutting_down(system).await {
         return Ok(());
     }
-    Err(format!("`systemctl reboot` failed: {}", crate::system::reason_of(&output)))
+    // systemd calls the refusal by an inhibitor lock "Access denied".
+    let reason = crate::system::reason_of(&output);
+    Err(match blocking_lock(system).await {
+        Some(lock) => format!("`systemd-inhibit --list` shows a lock that blocks the shutdown: {lock} ({reason})"),
+        None => format!("`systemctl reboot` failed: {reason}"),
+    })
+}
+
+/// The row of an inhibitor lock that blocks a shutdown. Its last column is the mode: `block`, `block-weak` or `delay`.
+async fn blocking_lock(system: &dyn System) -> Option<String> {
+    let table = system.run(&["systemd-inhibit", "--list", "--no-pager", "--no-legend"], QUICK).await.ok()?;
+    for row in table.lines() {
+        let words: Vec<&str> = row.split_whitespace().collect();
+        let is_blocking = words.last().is_some_and(|mode| mode.starts_with("block"));
+        let is_for_shutdown = words.iter().any(|word| word.split(':').any(|what| what == "shutdown"));
+        if is_blocking && is_for_shutdown {
+            return last_lines(&words.join(" "), 1).pop();
+        }
+    }
+    None
 }
 
 /// Whether the system shuts down, or may do so because systemd does not answer.

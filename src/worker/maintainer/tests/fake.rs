@@ -203,7 +203,7 @@ impl Fake {
                     std::process::Command::new("tar").args(command[1..].iter().map(inside)).status().unwrap().success()
                 );
             }
-            ["systemctl", "reboot"] | ["dpkg", "--compare-versions", ..] => {}
+            ["systemctl", "reboot"] | ["systemd-inhibit", "--list", ..] | ["dpkg", "--compare-versions", ..] => {}
             _ => panic!("unexpected command: {line}"),
         }
         Output { code: Some(0), stdout, stderr: String::new() }

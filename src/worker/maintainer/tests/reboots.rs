@@ -42,6 +42,18 @@ async fn reboot_fails_if_it_cannot_be_recorded_or_systemd_refuses() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refused_reboot_names_the_lock_that_blocks_the_shutdown() {
+    let mut machine = Machine::master_and_node();
+    machine.set_result(REBOOT, 1, "Call to Reboot failed: Access denied");
+    let locks = "upgrades 0 root 7 unattended-upgr shutdown      updates  delay\n\
+                 player   0 root 8 player          idle          video    block\n\
+                 flash    0 root 9 systemd-inhibit shutdown:idle firmware block\n";
+    machine.set_result("systemd-inhibit --list", 0, locks);
+    let error = machine.run(Task::Reboot).await.unwrap_err();
+    assert!(error.contains("blocks the shutdown: flash 0 root 9 systemd-inhibit shutdown:idle firmware"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn process_outside_its_unit_runs_no_command() {
     let mut machine = Machine::master_and_node();
     machine.fake.write("/proc/self/cgroup", "0::/user.slice/user-0.slice/session-1.scope\n");
