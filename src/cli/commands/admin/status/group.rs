@@ -33,7 +33,7 @@ pub fn of(seen: &Observation) -> Group {
     warnings.extend(findings::find_workloads(seen).into_iter().filter(|one| one.code == findings::IMAGE_AT_RISK));
     let is_fault = |one: &Finding| {
         let is_down = one.code == "master-unreachable" && down(seen).any(|master| master.name == one.subject);
-        one.severity == Severity::Critical || is_down
+        one.severity == Severity::Critical || is_down || one.code == "maintenance-halted"
     };
     let mut members: Vec<Member> = seen.masters.iter().map(member).collect();
     members.compact_sort_by(|one, other| one.name.cmp(&other.name));
@@ -111,5 +111,14 @@ mod tests {
         let faults = of(&seen).warnings.into_iter().filter(|warning| warning.is_fault);
         assert_eq!(faults.map(|warning| warning.message).collect::<Vec<_>>(), expected);
         assert_eq!(expected.len(), 4, "{expected:#?}");
+    }
+
+    #[test]
+    fn operation_is_a_fault_only_while_it_has_halted() {
+        for (state, expected) in [("running", false), ("halted", true)] {
+            let operation = json!({"id": "op1", "title": "reboot", "state": state});
+            let seen = observed(|views| views[0]["maintenance"] = json!({"operation": operation}));
+            assert_eq!(of(&seen).warnings.iter().any(|warning| warning.is_fault), expected, "{state}");
+        }
     }
 }

@@ -173,7 +173,8 @@ pub async fn group(client: &Client) -> Result<dashboard::raft::Group, client::Er
     Ok(group::of(&Observation::new(survey::survey_quickly(client).await?, base::clock::now())))
 }
 
-/// The critical findings and the masters that are down, each with its remedy; nothing if no master answers. Fails as [`masters`].
+/// The critical findings, a halted operation and the masters that are down, each with its remedy; nothing if no master
+/// answers. Fails as [`masters`].
 ///
 /// If a later restore has superseded the client's cluster, the findings say so, and the client then asks the later one.
 pub async fn faults(client: &Client) -> Result<Vec<(String, String)>, client::Error> {

@@ -10,6 +10,7 @@ mod table;
 use std::time::Duration;
 
 use client::{Address, Call, Client};
+use health::observation::Observation;
 use health::stop_facts;
 use k8s_openapi::api::core::v1;
 use maintenance_model::stop::{self, Action, Stop};
@@ -42,9 +43,11 @@ fn own() -> Release {
 
 async fn check(options: AdministratorOptions) -> Result<(), Error> {
     let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig))?;
-    let (cluster, facts) = look(&client).await?;
+    let (cluster, seen) = look(&client).await?;
+    let facts = stop_facts::from_observation(&seen);
     let own = own();
-    let obstacles = obstacles_to_restart(&cluster, &facts, &own);
+    let mut obstacles = Vec::from_iter(unfinished_operation(&seen));
+    obstacles.extend(obstacles_to_restart(&cluster, &facts, &own));
     let outages = outages_of_next_step(&cluster, &facts, &own);
     let policies = policies(&client, &cluster).await?;
     let nodes: Vec<v1::Node> =
@@ -76,6 +79,16 @@ async fn check(options: AdministratorOptions) -> Result<(), Error> {
             None => Error::Upgrade("it is not safe to restart a master: see above".to_owned()),
         }),
     }
+}
+
+/// The obstacle of a reboot or upgrade that has not ended. It may stop any master next, and a restart fails a trial.
+fn unfinished_operation(seen: &Observation) -> Option<String> {
+    let operation = seen.cluster.maintenance.unfinished_operation()?;
+    let state = if operation.is_advancing() { "is under way" } else { "has halted" };
+    let title = explain::text::printable(&operation.title);
+    Some(format!(
+        "The {title} {state}: see `barque maintenance status`, and restart nothing by hand until it has ended."
+    ))
 }
 
 /// Why no master may be restarted with the release. The administrator may pick any, so the decision names none.
@@ -166,7 +179,7 @@ async fn list<T: views::View>(client: &Client, path: &str) -> Result<Vec<T>, Err
 }
 
 /// The cluster as its masters describe it, for the plan and for the stop decision.
-async fn look(client: &Client) -> Result<(Cluster, stop::Cluster), Error> {
+async fn look(client: &Client) -> Result<(Cluster, Observation), Error> {
     let views = status::masters(client).await?;
     let Some(best) = status::best(&views) else {
         let reasons: Vec<String> = views.into_iter().filter_map(|(_, _, view)| view.err()).collect();
@@ -189,8 +202,8 @@ async fn look(client: &Client) -> Result<(Cluster, stop::Cluster), Error> {
         });
     }
     masters.compact_sort_by(|one, other| one.name.cmp(&other.name));
-    let facts = stop_facts::from_observation(&status::observation_of(views.clone()));
-    let quorum = facts.has_quorum;
+    let seen = status::observation_of(views.clone());
+    let quorum = stop_facts::from_observation(&seen).has_quorum;
     // Without a quorum nodes cannot be listed, and only the masters matter.
     let nodes = if quorum { quorum::guard(client, client.list("/api/v1/nodes")).await? } else { Value::Null };
     let nodes = nodes["items"].as_array().map_or(&[][..], Vec::as_slice).iter().map(|node| Node {
@@ -202,7 +215,7 @@ async fn look(client: &Client) -> Result<(Cluster, stop::Cluster), Error> {
     });
     let level = best["level"]["cluster"].as_u64().and_then(|level| u32::try_from(level).ok()).unwrap_or(1);
     let downgrade_limits = downgrade_limits(best, level);
-    Ok((Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits }, facts))
+    Ok((Cluster { level, quorum, masters, nodes: nodes.collect(), downgrade_limits }, seen))
 }
 
 /// What excludes earlier releases although they know the cluster's level, by a master's status.
@@ -240,6 +253,16 @@ fn barque_version(version: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn operation_is_an_obstacle_until_it_has_ended_even_between_two_machines() {
+        for (state, expected) in [("running", "0.6.0 is under way"), ("halted", "0.6.0 has halted"), ("returned", "")] {
+            let operation = json!({"title": "upgrade to 0.6.0", "state": state});
+            let seen = health::samples::observed(|views| views[0]["maintenance"] = json!({"operation": operation}));
+            let obstacle = unfinished_operation(&seen).unwrap_or_default();
+            assert!(obstacle.contains(expected) && obstacle.is_empty() == expected.is_empty(), "{state}: {obstacle}");
+        }
+    }
 
     #[test]
     fn paused_evictions_do_not_hide_the_next_step() {
