@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use crate::flags::{self, AdministratorOptions};
 
@@ -32,11 +32,12 @@ pub struct StartArgs {
 /// `barque reboot`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(group = ArgGroup::new("machines").required(true).args(["names", "all"]))]
 pub struct RebootArgs {
     #[command(subcommand)]
     pub command: Option<RebootCommand>,
     /// Machines to reboot, each by the name of its master or node, also as master/NAME or node/NAME
-    #[arg(value_name = "NAME", required_unless_present = "all", conflicts_with = "all", value_parser = machine_name)]
+    #[arg(value_name = "NAME", value_parser = machine_name)]
     pub names: Vec<String>,
     /// Reboot every machine
     #[arg(long)]
@@ -58,7 +59,7 @@ pub enum RebootCommand {
     /// `barque maintenance resume`, `skip` or `cancel`.
     ///
     /// A window lasts from a minute to 7 days, and starts at most one operation. Machines that opt out, or that would
-    /// cause an outage without --allow-downtime, are skipped and named.
+    /// cause an outage without --allow-downtime, are skipped and named. The data of emptyDir volumes is lost unasked.
     ///
     /// A rebuild or restore of the cluster discards the schedule: set it again.
     ///
@@ -178,6 +179,12 @@ mod tests {
         ] {
             assert_eq!(parse(line).expect_err(line).exit_code(), 2, "{line}");
         }
+    }
+
+    #[test]
+    fn reboot_without_machines_offers_all() {
+        let message = parse("reboot").unwrap_err().to_string();
+        assert!(message.contains("|--all>"), "{message}");
     }
 
     #[test]
