@@ -38,7 +38,7 @@ fn of_drain(plan: Plan<String>) -> Preview {
     let Some(drain) = drain else { return Preview { warnings: vec![plan_model::NO_MOVES.to_owned()], ..preview } };
 
     let row = |one: &DrainedWorkload| [one.workload.to_string(), one.heading(&drain.node), one.reason.clone()];
-    let has_outage = drain.workloads.iter().any(|one| one.effect == Effect::Down);
+    let has_outage = drain.workloads.iter().any(|one| matches!(one.effect, Effect::Down | Effect::Fails));
     Preview {
         titles: ["Workload", "Effect", "Reason"],
         rows: drain.workloads.iter().map(row).collect(),

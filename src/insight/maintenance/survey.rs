@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use health::stop_facts;
 use maintenance_model::api::RebootRequest;
-use maintenance_model::observation::Answer;
 use maintenance_model::orders::Ask;
 use maintenance_model::record::MachineId;
 use maintenance_model::start::{self, Survey, SurveyedNode};
@@ -34,9 +33,7 @@ pub async fn machines(environment: &dyn Environment, state: &State) -> Result<Su
         if nodes::is_ready(state, &name) {
             asked.push((MachineId::Node(name.clone()), Ask::default()));
         }
-        survey
-            .nodes
-            .insert(name, SurveyedNode { facts: nodes::facts(node), answer: Answer::Silent, harmed: Vec::new() });
+        survey.nodes.insert(name, SurveyedNode { facts: nodes::facts(node), ..SurveyedNode::default() });
     }
 
     let asking = asks::ask_all(environment, state, asked, asks::SURVEY_DEADLINE);
@@ -76,6 +73,7 @@ pub async fn for_reboot(
             unplanned.push(node);
             continue;
         }
+        survey.nodes.entry(node.clone()).or_default().losses = workloads::empty_dir_losses(state, &node);
         let planned = timeout_at(deadline, environment.plan_drain(&node)).await;
         match planned.unwrap_or_else(|_| Err("timed out".to_owned())) {
             Ok(plan) => survey.nodes.entry(node).or_default().harmed = stop_facts::workloads(&plan),

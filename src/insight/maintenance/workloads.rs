@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use explain::ObjectRef;
+use explain::text::names;
 use k8s_openapi::api::core::v1::Pod;
 use maintenance_model::record::Displaced;
 use objects::{Key, Resource, pod_phase};
-use plan_model::Drain;
+use plan_model::{Drain, kept_in_empty_dirs};
 use serde::Deserialize;
 use state::{State, Stored, Term};
 
@@ -63,6 +64,23 @@ pub fn leaving_pods<'a>(state: &'a State, node: &str) -> Vec<&'a Stored> {
         }
     }
     pods
+}
+
+/// The emptyDirs that a drain of the node deletes, as `barque drain` names them. A pod without a controller is lost as a
+/// whole, which is an outage.
+pub fn empty_dir_losses(state: &State, node: &str) -> Vec<String> {
+    let mut losses = Vec::new();
+    for stored in leaving_pods(state, node) {
+        if stored.meta().deleting || stored.meta().controller().is_none() {
+            continue;
+        }
+        let Ok(pod) = stored.decode::<Pod>() else { continue };
+        let kept = kept_in_empty_dirs(&pod);
+        if !kept.is_empty() {
+            losses.push(format!("the emptyDir {} of pod {}/{}", names(&kept), stored.key.namespace, stored.key.name));
+        }
+    }
+    losses
 }
 
 /// The controller of an object, if it is of one of the [`KINDS`].

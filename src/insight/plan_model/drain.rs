@@ -15,11 +15,13 @@ pub const NO_MOVES: &str = "Pods stop before they are replaced, because moves ne
 pub enum Effect {
     /// It is a pod without a controller.
     Lost,
+    /// It is a Job, or has one, that may not try again after the eviction of its pod.
+    Fails,
     /// For some time, it has no ready pod.
     Down,
     /// The eviction of a pod is refused.
     Stays,
-    /// It is a Job, or has no ready pod now.
+    /// It is a Job that tries again, or has no ready pod now.
     Interrupted,
     /// Pods stop before they are replaced, while others stay ready.
     Evicted,
@@ -39,6 +41,16 @@ pub enum Hindrance {
     Constraints,
 }
 
+/// A cause of a refused eviction that has a known remedy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Refusal {
+    /// A disruption budget allows no eviction, although all pods of the workload are ready.
+    Budget,
+    /// An admission webhook for evictions cannot be called.
+    FailingWebhook,
+}
+
 /// A workload with pods on the drained node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -53,6 +65,9 @@ pub struct DrainedWorkload {
     /// Why a replacement has no node at the end of the drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindrance: Option<Hindrance>,
+    /// Why a pod stays; `None` for the causes that only `reason` tells.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<Refusal>,
     /// A clause about its pod that explains the effect; may be empty.
     pub reason: String,
 }
@@ -74,6 +89,7 @@ impl DrainedWorkload {
     pub fn heading(&self, node: &str) -> String {
         match self.effect {
             Effect::Lost => "Deleted for good".to_owned(),
+            Effect::Fails => "Will be aborted".to_owned(),
             Effect::Down if self.waits_for_node => format!("Will be down until {node} is uncordoned"),
             Effect::Down => "Will be down until a replacement is ready".to_owned(),
             Effect::Stays => "Cannot be evicted".to_owned(),
@@ -137,4 +153,23 @@ pub fn leaves_first(pod: &Pod) -> bool {
     let mut owners = pod.metadata.owner_references.iter().flatten();
     let is_replica = owners.any(|owner| owner.controller == Some(true) && owner.kind == "ReplicaSet");
     is_replica && placement::claims::of_pod(pod).all(|claim| claim.is_ephemeral)
+}
+
+/// The names of a pod's emptyDirs whose data may matter. Data in memory survives no reboot anyway, and a pod that allows
+/// rebalancing has declared its data disposable.
+pub fn kept_in_empty_dirs(pod: &Pod) -> Vec<&str> {
+    if rollout_model::annotations::rebalance(&pod.metadata) == Some(true) || is_ingress_controller(pod) {
+        return Vec::new();
+    }
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let on_disk = volumes.filter(|volume| {
+        volume.empty_dir.as_ref().is_some_and(|source| source.medium.as_deref().unwrap_or_default().is_empty())
+    });
+    on_disk.map(|volume| volume.name.as_str()).collect()
+}
+
+/// Whether a pod belongs to the built-in Ingress controller, which keeps no data.
+fn is_ingress_controller(pod: &Pod) -> bool {
+    let name = pod.metadata.labels.as_ref().and_then(|labels| labels.get("app.kubernetes.io/name"));
+    pod.metadata.namespace.as_deref() == Some("kube-system") && name.is_some_and(|name| name == "barque-ingress")
 }

@@ -5,7 +5,7 @@
 mod drain;
 mod plan;
 
-pub use drain::{Drain, DrainedWorkload, Effect, Hindrance, NO_MOVES, leaves_first};
+pub use drain::{Drain, DrainedWorkload, Effect, Hindrance, NO_MOVES, Refusal, kept_in_empty_dirs, leaves_first};
 pub use plan::{
     Action, Apply, Dependency, File, Group, NodeChange, ObjectChange, PATH, Plan, Request, Shortfall, Tool, Verb,
 };

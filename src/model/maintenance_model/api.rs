@@ -90,6 +90,9 @@ pub struct Preview {
     pub skipped: Vec<MachineStatus>,
     /// What will be unavailable for a while, whatever the order. These need `allow_downtime`.
     pub outages: Vec<String>,
+    /// The emptyDirs whose data a reboot deletes. They need no consent: most are scratch space, and consent to them
+    /// would make every reboot and every schedule accept the outages too.
+    pub losses: Vec<String>,
     /// Why the operation cannot start, each with its remedy.
     pub refusals: Vec<String>,
 }

@@ -119,6 +119,29 @@ fn drain_moves_what_it_can_and_says_what_will_be_down() {
 }
 
 #[test]
+fn plan_names_the_jobs_that_an_eviction_fails_for_good() {
+    let site = Site::start(1, 2, "sim");
+    let job = |name: &str, spec: Value| with(workload("Job", name, &json!({}), &json!({})), &spec);
+    let ignore = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]});
+    let objects = [
+        job("indexed", json!({"completionMode": "Indexed", "completions": 2, "backoffLimitPerIndex": 0})),
+        job("once", json!({"backoffLimit": 0})),
+        job("retries", json!({})),
+        job("tolerant", json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [ignore]}})),
+    ];
+    fill_first_node(&site, &objects, 4);
+
+    let answer = barque(&site.admin, "plan --drain node-1 -o json", b"");
+    let plan: Value = serde_json::from_str(&answer.text).expect("JSON");
+    let workloads = plan["drain"]["workloads"].as_array().expect("workloads");
+    let effects: Vec<Value> = workloads.iter().map(|one| json!([one["workload"]["name"], one["effect"]])).collect();
+    let expected =
+        json!([["indexed", "fails"], ["once", "fails"], ["retries", "interrupted"], ["tolerant", "interrupted"]]);
+    assert_eq!(json!(effects), expected, "{plan}");
+    expect(&run(&site, "drain node-1 --dry-run"), 0, &["Job default/once would be aborted: it fails for good"]);
+}
+
+#[test]
 fn drain_refuses_unknown_nodes_and_lasting_losses() {
     let site = Site::start(1, 2, "sim");
     let scratch = |source: Value| json!({"volumes": [{"name": "cache", "emptyDir": source}]});

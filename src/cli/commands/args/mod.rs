@@ -328,7 +328,8 @@ pub enum Command {
     /// A machine stops only while the other masters are current, no restore or key replacement runs, and evictions are
     /// not paused. Its replicated volumes must be in sync, none of its volumes may be moving, and its pods must fit
     /// elsewhere. Unavoidable outages are those of the API with one or two masters, of pods without a controller or
-    /// with local volumes, and of workloads whose only pod cannot move.
+    /// with local volumes, of workloads whose only pod cannot move, and of Jobs that an eviction fails for good. The
+    /// preview also names the emptyDir volumes whose data is lost, as `barque drain` does, but they need no flag.
     ///
     /// Pods with local volumes are evicted last. A pod whose move has failed keeps running if its eviction would be an
     /// outage, unless you pass --allow-downtime. The preview plans drains for about 20 seconds; later nodes are planned

@@ -1,7 +1,7 @@
 //! The workloads that suffer from a drain, from its plan.
 
 use maintenance_model::stop::{Harm, Workload};
-use plan_model::{Drain, DrainedWorkload, Effect, Hindrance};
+use plan_model::{Drain, DrainedWorkload, Effect, Hindrance, Refusal};
 
 /// Returns the workloads of a planned drain that are down for a while, or cannot leave the node.
 pub fn workloads(drain: &Drain) -> Vec<Workload> {
@@ -19,12 +19,17 @@ pub fn workloads(drain: &Drain) -> Vec<Workload> {
 fn harm(drained: &DrainedWorkload) -> Option<Harm> {
     match (drained.effect, drained.hindrance) {
         (Effect::Lost, _) => Some(Harm::Deleted),
-        (Effect::Stays, _) => Some(Harm::EvictionRefused),
+        (Effect::Fails, _) => Some(Harm::JobFails),
+        (Effect::Stays, _) => Some(match drained.refusal {
+            Some(Refusal::Budget) => Harm::BudgetExhausted,
+            Some(Refusal::FailingWebhook) => Harm::WebhookFails,
+            None => Harm::EvictionRefused,
+        }),
         (Effect::Down | Effect::Evicted, Some(Hindrance::Capacity)) => Some(Harm::NoCapacity),
         (Effect::Down, Some(Hindrance::LocalVolume | Hindrance::Constraints)) => Some(Harm::DownUntilBack),
         (Effect::Down, None) => Some(Harm::DownUntilReplaced),
         (Effect::Evicted, Some(Hindrance::LocalVolume)) => Some(Harm::LacksPodUntilBack),
-        // A workload with one replica on each node is built to lack one. A Job serves nobody, and starts again.
+        // A workload with one replica on each node is built to lack one. An interrupted Job starts again.
         (Effect::Evicted, Some(Hindrance::Constraints) | None) | (Effect::Interrupted | Effect::ReplacedFirst, _) => {
             None
         }
@@ -43,6 +48,7 @@ mod tests {
     fn only_outages_and_pods_that_cannot_leave_are_harms() {
         for (effect, hindrance, expected) in [
             ("lost", None, Some(Harm::Deleted)),
+            ("fails", None, Some(Harm::JobFails)),
             ("stays", None, Some(Harm::EvictionRefused)),
             ("down", Some("capacity"), Some(Harm::NoCapacity)),
             ("down", Some("local-volume"), Some(Harm::DownUntilBack)),
@@ -61,10 +67,29 @@ mod tests {
                 effect: serde_json::from_value(json!(effect)).unwrap(),
                 waits_for_node: hindrance.is_some(),
                 hindrance: serde_json::from_value(json!(hindrance)).unwrap(),
+                refusal: None,
                 reason: String::new(),
             };
             let found = workloads(&Drain { workloads: vec![drained], ..Drain::default() });
             assert_eq!(found.first().map(|workload| workload.harm), expected, "{effect} {hindrance:?}");
+        }
+    }
+
+    #[test]
+    fn cause_of_a_refusal_decides_the_harm() {
+        for (refusal, expected) in
+            [(Refusal::Budget, Harm::BudgetExhausted), (Refusal::FailingWebhook, Harm::WebhookFails)]
+        {
+            let drained = DrainedWorkload {
+                workload: ObjectRef::built_in(&Key::new("deployments.apps", "shop", "web")),
+                pods: 1,
+                effect: Effect::Stays,
+                waits_for_node: false,
+                hindrance: None,
+                refusal: Some(refusal),
+                reason: String::new(),
+            };
+            assert_eq!(harm(&drained), Some(expected));
         }
     }
 }

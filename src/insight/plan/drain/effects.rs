@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use explain::Inspector;
 use explain::summaries::{self, Basic, PodHealth};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use messages::admission::WebhookFailure;
 use messages::replicas::AwaitsCopy;
 use objects::{Key, pod_phase};
 use placement::claims;
-use plan_model::{DrainedWorkload, Effect, Hindrance};
+use plan_model::{DrainedWorkload, Effect, Hindrance, Refusal};
 use registry::moves::{can_move, mark_of};
 use rollout_model::{Failure, Moving, Obstacle};
 use state::{EventKind, State, Stored, Term};
@@ -75,6 +77,7 @@ impl<'a> Outcome<'a> {
                 effect,
                 waits_for_node: false,
                 hindrance: None,
+                refusal: None,
                 reason: String::new(),
             };
             let takes_turns = effect == Effect::Evicted && course.was_refused;
@@ -123,6 +126,8 @@ impl<'a> Outcome<'a> {
             Effect::Stays
         } else if pods.iter().any(|pod| pod.meta().controller().is_none()) {
             Effect::Lost
+        } else if pods.iter().any(|pod| self.fails_its_job(pod)) {
+            Effect::Fails
         } else if is_job || serving_before == 0 {
             Effect::Interrupted
         } else if course.was_refused && serving_before > 1 && course.surplus >= 0 {
@@ -143,9 +148,14 @@ impl<'a> Outcome<'a> {
         let refusal = self.refusal(pods);
         verdict.reason = match verdict.effect {
             Effect::Lost => "it has no controller to replace it".to_owned(),
+            Effect::Fails if verdict.workload.kind == "Job" => "it fails for good when its pod is evicted".to_owned(),
+            Effect::Fails => "its running Job fails for good when its pod is evicted".to_owned(),
             Effect::ReplacedFirst => refusal.and_then(|refusal| self.delay_of_move(refusal)).unwrap_or("").to_owned(),
             Effect::Stays => {
-                let mut reason = refusal.map_or("", |refusal| describe_refusal(&refusal.message)).to_owned();
+                let message = refusal.map_or("", |refusal| refusal.message.as_str());
+                let (cause, clause) = describe_refusal(message, self.has_unready_pod(&verdict.workload.key()));
+                verdict.refusal = cause;
+                let mut reason = clause.to_owned();
                 if let Some(failure) = course.failed_move {
                     reason += &format!(", and {failure}");
                 }
@@ -173,6 +183,23 @@ impl<'a> Outcome<'a> {
                 },
             },
         };
+    }
+
+    /// Whether the Job controller has given up the pod's Job, or one of its indexes, during the drain.
+    fn fails_its_job(&self, pod: &Stored) -> bool {
+        let Some(before) = unrestricted(self.before).controller(pod) else { return false };
+        if before.key.resource.as_str() != "jobs.batch" {
+            return false;
+        }
+        let Some(after) = self.after.get(&before.key) else { return false };
+        !has_failed(before) && (has_failed(after) || failed_indexes(after) != failed_indexes(before))
+    }
+
+    /// Whether a workload had a pod that should serve, but did not, before the drain.
+    fn has_unready_pod(&self, workload: &Key) -> bool {
+        let Some(owner) = self.before.get(workload) else { return false };
+        let pods = pods_of(&unrestricted(self.before), owner);
+        pods.into_iter().any(|pod| place(pod).is_some() && !pod.meta().deleting && !is_serving(pod))
     }
 
     fn refusal(&self, pods: &[&Stored]) -> Option<&'a Refused<'a>> {
@@ -289,16 +316,33 @@ fn hindrance(reasons: &str) -> Hindrance {
     }
 }
 
-fn describe_refusal(message: &str) -> &str {
+/// Returns the cause of a refused eviction if that has a known remedy, and a clause about the workload.
+fn describe_refusal(message: &str, has_unready_pod: bool) -> (Option<Refusal>, &str) {
     if Moving::parse(message).is_some() {
-        "its replacement does not become ready"
+        (None, "its replacement does not become ready")
     } else if AwaitsCopy::parse(message).is_some() {
-        "no other node has a current copy of its volume"
-    } else if message.contains("disruption budget") {
-        "its disruption budget allows no eviction"
+        (None, "no other node has a current copy of its volume")
+    } else if WebhookFailure::parse(message).is_some() {
+        (Some(Refusal::FailingWebhook), first_sentence(message))
+    } else if !message.contains("disruption budget") {
+        (None, first_sentence(message))
+    } else if has_unready_pod {
+        (None, "its disruption budget allows no eviction while one of its pods is not ready")
     } else {
-        first_sentence(message)
+        (Some(Refusal::Budget), "its disruption budget allows no eviction")
     }
+}
+
+/// Whether a Job has failed, or only waits for its pods to stop before it does.
+fn has_failed(job: &Stored) -> bool {
+    let summary = summaries::of::<Basic>(job);
+    let conditions = &summary.status.conditions;
+    conditions.with("FailureTarget", "True").is_some() || conditions.with("Failed", "True").is_some()
+}
+
+/// The indexes that a Job does not try again, as its status lists them.
+fn failed_indexes(job: &Stored) -> String {
+    job.decode::<Job>().ok().and_then(|job| job.status?.failed_indexes).unwrap_or_default()
 }
 
 /// Cuts off what the scheduler adds about preemption, and the final period.

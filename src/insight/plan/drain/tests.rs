@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use objects::{Key, Object, kind};
-use plan_model::{Drain, DrainedWorkload, Effect};
+use plan_model::{Drain, DrainedWorkload, Effect, Refusal};
 use rollout_model::{Cause, Failure, Move};
 use serde_json::{Value, json};
 use state::{Change, Command, Origin, RequestId, State, Stored, Transaction};
@@ -150,4 +150,23 @@ fn move_that_waits_for_a_rollout_is_no_obstacle() {
     let verdict = rolling.verdict(&rolling, Some(&rollout_model::Moving { detail: "" }.to_string()));
     assert_eq!(verdict.effect, Effect::ReplacedFirst);
     assert!(verdict.reason.contains("waits for its rollout"), "{verdict:?}");
+}
+
+#[test]
+fn refusal_tells_a_budget_from_an_unready_pod_and_from_a_webhook() {
+    let budget = "Cannot evict pod as it would violate the pod's disruption budget.";
+    let healthy = History::new("RollingUpdate");
+    let mut crashing = pod("other", "b");
+    crashing["status"]["conditions"][0]["status"] = json!("False");
+    let degraded = healthy.put(&crashing);
+    for (before, message, refusal, words) in [
+        (&healthy, budget, Some(Refusal::Budget), "allows no eviction"),
+        (&degraded, budget, None, "one of its pods is not ready"),
+        (&healthy, r#"failed calling webhook "guard": timed out"#, Some(Refusal::FailingWebhook), "timed out"),
+        (&healthy, r#"admission webhook "guard" denied the request: no"#, None, "denied the request"),
+    ] {
+        let verdict = before.verdict(before, Some(message));
+        assert_eq!((verdict.effect, verdict.refusal), (Effect::Stays, refusal), "{message}");
+        assert!(verdict.reason.contains(words), "{verdict:?}");
+    }
 }

@@ -23,7 +23,8 @@ pub fn redirect(pass: &mut Pass<'_>) {
         if step.is_final() || matches!(step, Step::Returning | Step::Recovering | Step::Leaving) {
             continue;
         }
-        if pass.is_window_closed() && matches!(step, Step::Queued | Step::Due | Step::Draining) {
+        // A halted operation begins nothing anyway, and the machine that has halted it is not to look skipped.
+        if pass.is_window_closed() && !pass.is_halted() && matches!(step, Step::Queued | Step::Due | Step::Draining) {
             pass.skip(index, WINDOW_CLOSED);
         }
         let is_skipped = pass.machine(index).skipped.is_some();

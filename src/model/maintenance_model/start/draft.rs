@@ -9,7 +9,7 @@ use crate::record::{Machine, Operation, Phase, Step};
 use crate::stop::{self, Action, Stop, Verdict};
 use crate::{eligibility, names, status, text};
 
-/// The most refusals, and the most outages, that a preview lists.
+/// The most refusals, the most outages and the most losses that a preview lists.
 const SENTENCES_MAX: usize = 50;
 
 pub struct Draft<'a> {
@@ -136,6 +136,12 @@ impl<'a> Draft<'a> {
         for machine in &self.operation.machines {
             let rows = if machine.step == Step::Skipped { &mut preview.skipped } else { &mut preview.machines };
             rows.push(status::row(&self.operation, machine));
+        }
+        for machine in &preview.machines {
+            let Some(node) = machine.node.as_ref().and_then(|node| self.survey.nodes.get(node)) else { continue };
+            for loss in &node.losses {
+                add_sentence(&mut preview.losses, loss.clone());
+            }
         }
         let starts = !dry_run && preview.refusals.is_empty() && !preview.machines.is_empty();
         Start { preview, operation: starts.then_some(self.operation) }

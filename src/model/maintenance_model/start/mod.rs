@@ -41,6 +41,8 @@ pub struct SurveyedNode {
     pub answer: Answer,
     /// The workloads that suffer from its drain. Only the nodes of [`nodes_to_plan`] need them.
     pub harmed: Vec<stop::Workload>,
+    /// The data that its drain deletes, as [`Preview::losses`] lists it.
+    pub losses: Vec<String>,
 }
 
 /// Who starts an operation, and when.

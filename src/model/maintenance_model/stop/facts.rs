@@ -155,8 +155,14 @@ pub struct Workload {
 pub enum Harm {
     /// Its pod could move, but the other nodes lack the capacity.
     NoCapacity,
-    /// The eviction of its pod is refused.
+    /// Its disruption budget refuses the eviction of its pod.
+    BudgetExhausted,
+    /// The eviction of its pod needs a webhook that cannot be called.
+    WebhookFails,
+    /// The eviction of its pod is refused for another reason.
     EvictionRefused,
+    /// It is a Job, or has one, that may not try again after the eviction of its pod.
+    JobFails,
     /// It is a pod without a controller, which nothing replaces.
     Deleted,
     /// It has no ready pod until a replacement has started.

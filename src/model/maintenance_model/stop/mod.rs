@@ -154,8 +154,20 @@ fn judge_workloads(workloads: &[Workload], verdict: &mut Verdict) {
     for workload in workloads.iter().cloned() {
         match workload.harm {
             Harm::NoCapacity => verdict.obstacles.push(Obstacle::NoCapacity(workload)),
+            Harm::BudgetExhausted => verdict.obstacles.push(Obstacle::BudgetExhausted(workload)),
+            Harm::WebhookFails => {
+                // One webhook refuses the pods of many workloads.
+                let obstacle = Obstacle::WebhookFails(workload.reason);
+                if !verdict.obstacles.contains(&obstacle) {
+                    verdict.obstacles.push(obstacle);
+                }
+            }
             Harm::EvictionRefused => verdict.obstacles.push(Obstacle::EvictionRefused(workload)),
-            Harm::Deleted | Harm::DownUntilReplaced | Harm::DownUntilBack | Harm::LacksPodUntilBack => {
+            Harm::JobFails
+            | Harm::Deleted
+            | Harm::DownUntilReplaced
+            | Harm::DownUntilBack
+            | Harm::LacksPodUntilBack => {
                 verdict.outages.push(Outage::Workload(workload));
             }
         }

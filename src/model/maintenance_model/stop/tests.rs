@@ -205,11 +205,14 @@ fn reboot_waits_for_the_volumes_of_its_own_node() {
 fn harm_with_a_remedy_is_an_obstacle_and_any_other_an_outage() {
     for (harm, may_stop, text) in [
         (Harm::NoCapacity, false, "web cannot move: why. Add a node"),
-        (Harm::EvictionRefused, false, "web cannot be evicted: why. Add a replica"),
-        (Harm::Deleted, true, "web is deleted for good: why."),
-        (Harm::DownUntilReplaced, true, "web is down until a replacement is ready: why."),
-        (Harm::DownUntilBack, true, "web is down until its node is back: why."),
-        (Harm::LacksPodUntilBack, true, "web lacks a pod until its node is back: why."),
+        (Harm::BudgetExhausted, false, "web cannot be evicted: why. Add a replica"),
+        (Harm::WebhookFails, false, "Pods cannot be evicted: why. Repair or remove that webhook."),
+        (Harm::EvictionRefused, false, "web cannot be evicted: why. Correct that first."),
+        (Harm::JobFails, true, "web would be aborted: why."),
+        (Harm::Deleted, true, "web would be deleted for good: why."),
+        (Harm::DownUntilReplaced, true, "web would be down until a replacement is ready: why."),
+        (Harm::DownUntilBack, true, "web would be down until its node is back: why."),
+        (Harm::LacksPodUntilBack, true, "web would lack a pod until its node is back: why."),
     ] {
         let workloads = vec![Workload { name: "web".into(), harm, reason: "why".into() }];
         let verdict = decide(&masters("vvv"), &Stop { workloads, ..Stop::new(Reboot, None, Some("a")) });
@@ -218,6 +221,14 @@ fn harm_with_a_remedy_is_an_obstacle_and_any_other_an_outage() {
         assert_eq!((verdict.may_stop(), sentences.len()), (may_stop, 1), "{harm:?}");
         assert!(sentences[0].starts_with(text), "{sentences:?}");
     }
+}
+
+#[test]
+fn failing_webhook_is_one_obstacle_for_all_workloads() {
+    let refused = |name: &str| Workload { name: name.into(), harm: Harm::WebhookFails, reason: "why".into() };
+    let workloads = vec![refused("web"), refused("db")];
+    let verdict = decide(&masters("vvv"), &Stop { workloads, ..Stop::new(Reboot, None, Some("a")) });
+    assert_eq!(verdict.obstacles.len(), 1);
 }
 
 #[test]

@@ -58,7 +58,11 @@ pub enum Obstacle {
     },
     /// A pod of this workload fits on no other node.
     NoCapacity(Workload),
-    /// A pod of this workload cannot be evicted.
+    /// The disruption budget of this workload allows no eviction.
+    BudgetExhausted(Workload),
+    /// A webhook for evictions cannot be called. The text is the API server's error.
+    WebhookFails(String),
+    /// A pod of this workload cannot be evicted for another reason.
     EvictionRefused(Workload),
 }
 
@@ -105,7 +109,11 @@ impl fmt::Display for Obstacle {
                 workload.name,
                 explanation(workload)
             ),
-            Self::EvictionRefused(workload) => format!(
+            Self::WebhookFails(error) => format!("Pods cannot be evicted: {error}. Repair or remove that webhook."),
+            Self::EvictionRefused(workload) => {
+                format!("{} cannot be evicted{}. Correct that first.", workload.name, explanation(workload))
+            }
+            Self::BudgetExhausted(workload) => format!(
                 "{} cannot be evicted{}. Add a replica, or relax its disruption budget.",
                 workload.name,
                 explanation(workload)
@@ -115,7 +123,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// What is unavailable during a stop. Its text is a sentence.
+/// What is unavailable during a stop. Its text is a sentence that also fits a machine that is skipped because of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outage {
     /// The other voters are no majority without this master.
@@ -138,12 +146,15 @@ impl fmt::Display for Outage {
             }
             Self::Workload(workload) => {
                 let effect = match workload.harm {
-                    Harm::Deleted => "is deleted for good",
-                    Harm::DownUntilReplaced => "is down until a replacement is ready",
-                    Harm::DownUntilBack => "is down until its node is back",
-                    Harm::LacksPodUntilBack | Harm::NoCapacity | Harm::EvictionRefused => {
-                        "lacks a pod until its node is back"
-                    }
+                    Harm::JobFails => "would be aborted",
+                    Harm::Deleted => "would be deleted for good",
+                    Harm::DownUntilReplaced => "would be down until a replacement is ready",
+                    Harm::DownUntilBack => "would be down until its node is back",
+                    Harm::LacksPodUntilBack
+                    | Harm::NoCapacity
+                    | Harm::BudgetExhausted
+                    | Harm::WebhookFails
+                    | Harm::EvictionRefused => "would lack a pod until its node is back",
                 };
                 write!(formatter, "{} {effect}{}.", workload.name, explanation(workload))
             }

@@ -4,7 +4,8 @@ use super::fake::Defect;
 use super::world::{FIVE, World, assert_has};
 use crate::api::{Schedule, State};
 use crate::orders::Allowed;
-use crate::{Start, schedule, start};
+use crate::record::Step;
+use crate::{Start, schedule, start, table};
 
 fn schedule_of(cron: &str, zone: Option<&str>, window_seconds: u64) -> Schedule {
     Schedule { cron: cron.to_owned(), time_zone: zone.map(str::to_owned), window_seconds, allow_downtime: false }
@@ -25,6 +26,8 @@ fn invalid_schedules_are_refused() {
     assert_eq!(schedule::validate(&schedule_of("0 3 * * sun", Some("Europe/Berlin"), 3600), now), Ok(()));
     for (cron, zone, seconds, error) in [
         ("0 3 * *", None, 3600, "5 fields"),
+        ("0 3 * * 7", None, 3600, "Sunday is 0 or sun"),
+        ("0 3 * * sun#1", None, 3600, "(\"sun#1\" is no number"),
         ("0 3 30 2 *", None, 3600, "no such date"),
         ("@every 1h", None, 3600, "time of day"),
         ("0 3 * * sun", Some("Mars/Base"), 3600, "unknown time zone"),
@@ -63,6 +66,32 @@ fn no_reboot_begins_after_the_window_has_closed() {
         assert_eq!(world.stops.len(), stops);
         assert!(world.machines.iter().all(|machine| !machine.node.unwrap().is_cordoned));
     }
+}
+
+#[test]
+fn closing_window_skips_no_machine_of_a_halted_operation_until_it_goes_on() {
+    let mut world = World::new(FIVE);
+    world.fake("n1").defect = Some(Defect::DoesNotBoot);
+    let start = open(&mut world, &schedule_of("0 0 * * *", None, 3600));
+    world.start(start);
+    world.finish(State::Halted);
+    world.run_for(3600);
+    assert_eq!(world.machine("n2").step, Step::Queued);
+
+    world.skip("n1");
+    world.finish(State::Succeeded);
+    assert_has(world.machine("n2").skipped.as_ref(), "window has closed");
+    assert_eq!(world.fake("n2").reboots, 0);
+}
+
+#[test]
+fn operation_that_has_skipped_every_machine_claims_no_success() {
+    let mut world = World::new(FIVE);
+    let start = open(&mut world, &schedule_of("0 0 * * *", None, 3600));
+    world.start(start);
+    world.second += 3600;
+    let status = world.finish(State::Succeeded);
+    assert_eq!(table::headline(&status), "The reboot has ended with every machine skipped.");
 }
 
 #[test]

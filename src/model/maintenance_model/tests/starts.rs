@@ -138,6 +138,20 @@ fn outages_are_listed_and_need_consent() {
 }
 
 #[test]
+fn losses_of_the_rebooted_machines_are_listed_and_need_no_consent() {
+    let world = World::new(FIVE);
+    let mut survey = world.survey();
+    for name in ["n1", "n2"] {
+        node(&mut survey, name).losses.push(format!("the emptyDir on {name}"));
+    }
+    let mut request = all();
+    request.options.skip.push("n2".to_owned());
+    let start = start::reboot(&request, &survey, None, world.origin());
+    assert_eq!(start.preview.losses, ["the emptyDir on n1"]);
+    assert!(start.operation.is_some());
+}
+
+#[test]
 fn dry_run_names_the_skipped_machines_and_starts_nothing() {
     let mut world = World::new(FIVE);
     world.fake("n1").down_for = 100;

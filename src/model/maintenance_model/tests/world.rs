@@ -97,9 +97,10 @@ impl World {
                 survey.masters.insert(machine.name.clone(), machine.answer());
             }
             if let Some(facts) = machine.node_facts() {
-                survey
-                    .nodes
-                    .insert(machine.name.clone(), SurveyedNode { facts, answer: machine.answer(), harmed: vec![] });
+                survey.nodes.insert(
+                    machine.name.clone(),
+                    SurveyedNode { facts, answer: machine.answer(), ..SurveyedNode::default() },
+                );
             }
         }
         survey

@@ -14,7 +14,6 @@ mod upload_tests;
 use std::time::Duration;
 
 use client::Client;
-use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -66,12 +65,6 @@ pub async fn run(command: IngressCommand) -> Result<(), Error> {
             Ok(())
         }
     }
-}
-
-/// Whether a pod belongs to the Ingress controller, which keeps no data.
-pub fn is_own_pod(pod: &Pod) -> bool {
-    let name = pod.metadata.labels.as_ref().and_then(|labels| labels.get("app.kubernetes.io/name"));
-    pod.metadata.namespace.as_deref() == Some(manifests::NAMESPACE) && name.is_some_and(|name| name == manifests::NAME)
 }
 
 fn print(options: &AdministratorOptions, json: &Value, text: &str) {

@@ -25,6 +25,7 @@ pub fn render(preview: &Preview) -> String {
     }
     text += &block("Skipped", &skipped(preview));
     text += &block("Unavoidable outages", &preview.outages);
+    text += &block("Lost for good", &preview.losses);
     text + &block("Cannot start", &preview.refusals)
 }
 
@@ -38,7 +39,13 @@ fn skipped(preview: &Preview) -> Vec<String> {
             None => groups.push((reason, vec![&machine.name])),
         }
     }
-    groups.iter().map(|(reason, names)| format!("{}: {reason}", explain::text::names(names))).collect()
+    let mut items = Vec::new();
+    for (reason, names) in groups {
+        // A reason speaks of one machine.
+        let each = if names.len() > 1 { "each of " } else { "" };
+        items.push(format!("{each}{}: {reason}", explain::text::names(&names)));
+    }
+    items
 }
 
 fn block(heading: &str, items: &[String]) -> String {
@@ -90,10 +97,11 @@ mod tests {
             machines: vec![machine("m2", None), machine("m1", None)],
             skipped: vec![machine("n1", Some("down")), machine("n2", Some("opted out")), machine("n3", Some("down"))],
             outages: vec!["pod db\x1b[2J".into()],
+            losses: vec!["the emptyDir e".into()],
             refusals: Vec::new(),
         };
-        let expected = "2 machines, in this order\n  m2, m1\n\nSkipped\n  - n1 and n3: down\n  - n2: opted out\n\n\
-                        Unavoidable outages\n  - pod db\\u{1b}[2J\n\n";
+        let expected = "2 machines, in this order\n  m2, m1\n\nSkipped\n  - each of n1 and n3: down\n  - n2: opted out\n\n\
+                        Unavoidable outages\n  - pod db\\u{1b}[2J\n\nLost for good\n  - the emptyDir e\n\n";
         assert_eq!(render(&preview), expected);
     }
 }

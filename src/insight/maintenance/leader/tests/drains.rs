@@ -137,6 +137,22 @@ async fn only_workloads_that_were_available_are_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn preview_names_the_empty_dirs_on_disk_and_the_reboot_starts() {
+    let site = Site::new();
+    for (name, kind, source) in [
+        ("disk", "ReplicaSet", json!({})),
+        ("memory", "ReplicaSet", json!({"medium": "Memory"})),
+        ("daemon", "DaemonSet", json!({})),
+    ] {
+        site.put_pod(name, "n1", (kind, name));
+        site.edit(pod_key(name), |pod| pod["spec"]["volumes"] = json!([{"name": "cache", "emptyDir": source}]));
+    }
+    let started = site.reboot(&["n1"]).await;
+    assert_eq!(started.preview.losses, ["the emptyDir cache of pod default/disk"]);
+    assert!(started.operation.is_some(), "{started:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn index_of_volumes_follows_their_creation_and_their_moves() {
     let site = Site::new();
     let mut index = VolumeIndex::default();
