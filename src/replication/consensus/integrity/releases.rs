@@ -33,15 +33,23 @@ impl Default for RepairOptions {
 
 /// The masters that have left this master's release, whose state has then differed from its own, and has not agreed since.
 ///
-/// A master that changes its release before the others suspects none of them, whether it goes forward or back.
+/// A master that moves to another release before the others suspects none of them. One that is the first to return from a
+/// release treats the others as if they had left it, once their state has agreed with its own again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspects {
     /// The release that this master ran meanwhile.
     release: String,
     masters: BTreeSet<u64>,
-    /// The masters that have agreed with this one while they ran that release. Only they can become suspects.
+    /// The masters that have agreed with this one while they ran that release, or since it has returned to it. Only they
+    /// can become suspects.
     #[serde(default)]
     shared_release: BTreeSet<u64>,
+    /// The release that this master ran before `release`.
+    #[serde(default)]
+    previous_release: String,
+    /// Whether its last change of release has undone the change before.
+    #[serde(default)]
+    has_returned: bool,
 }
 
 impl Suspects {
@@ -58,13 +66,20 @@ impl Suspects {
         if self.release == release {
             return self.clone();
         }
-        Self { release: release.to_owned(), ..Self::default() }
+        Self {
+            release: release.to_owned(),
+            previous_release: self.release.clone(),
+            // To undo a return is to try the other release again.
+            has_returned: self.previous_release == release && !self.has_returned,
+            ..Self::default()
+        }
     }
 
     pub fn update(&mut self, round: &Round, is_member: impl Fn(u64) -> bool) {
         // `agreeing` always has this master itself.
         if round.agreeing.len() > 1 {
-            self.shared_release.extend(round.agreeing.difference(&round.other_release));
+            let may_be_suspected = |id: &&u64| self.has_returned || !round.other_release.contains(id);
+            self.shared_release.extend(round.agreeing.iter().filter(may_be_suspected));
         }
         self.shared_release.retain(|id| is_member(*id));
         for id in round.differing.intersection(&round.other_release) {
@@ -194,6 +209,22 @@ mod tests {
 
         master.compare(&[], &[]);
         assert!(master.is_repaired_when_outvoted(&[], false), "agreement ends the suspicion");
+    }
+
+    #[test]
+    fn master_that_returned_first_is_not_overwritten_by_those_that_diverged_afterwards() {
+        let mut master = Master::start("old").restart("new").restart("old");
+        master.compare(&[], &[2, 3]);
+        assert!(!master.is_repaired_when_outvoted(&[2, 3], false));
+        assert!(!master.is_repaired_when_outvoted(&[], false));
+    }
+
+    #[test]
+    fn second_attempt_at_a_release_is_no_return() {
+        let mut master = Master::start("old").restart("new").restart("old").restart("new");
+        master.compare(&[], &[2, 3]);
+        assert!(!master.is_repaired_when_outvoted(&[2, 3], false));
+        assert!(master.is_repaired_when_outvoted(&[], false));
     }
 
     #[test]
