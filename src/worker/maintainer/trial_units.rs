@@ -15,6 +15,8 @@ const DIRECTORY: &str = "/run/systemd/system";
 /// The first line of a trial's unit. A unit without it is somebody else's.
 const MARK: &str = "# A release of Barque on trial. A reboot returns to the installed release.\n";
 const START: &str = "ExecStart=";
+/// A frozen master cannot carry out its return. This turns it into one that has crashed. An agent's unit always has a watchdog.
+const MASTER_WATCHDOG: &str = "\n[Service]\nWatchdogSec=60\nWatchdogSignal=SIGKILL\n";
 
 /// Whether a trial's unit overrides this one.
 pub(crate) fn has(system: &dyn System, unit: &str) -> bool {
@@ -65,7 +67,10 @@ pub(crate) async fn add(system: &dyn System, package: &Package, services: &[Stri
     files::remove(&system.path(files::CRASH))?;
     for unit in services {
         let source = system.path(&files::staged_dir(package)).join(unit);
-        let text = for_trial(&fs::read_to_string(&source).map_err(failed("read", &source))?, package)? + hook;
+        let mut text = for_trial(&fs::read_to_string(&source).map_err(failed("read", &source))?, package)? + hook;
+        if unit == Role::Master.unit() {
+            text.push_str(MASTER_WATCHDOG);
+        }
         let target = system.path(DIRECTORY).join(unit);
         base::files::replace_file(&target, text.as_bytes()).map_err(|error| error.to_string())?;
         fs::set_permissions(&target, Permissions::from_mode(0o644)).map_err(failed("set the mode of", &target))?;

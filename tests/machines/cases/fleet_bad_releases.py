@@ -9,7 +9,7 @@ from harness.lab import Lab
 from harness.load import undisturbed
 from harness.machine import Machine
 from harness.manifests import Object
-from harness.operations import Exit
+from harness.operations import Exit, Operations
 from harness.releases import Fault, after
 from harness.site import on_each
 
@@ -87,18 +87,40 @@ def test_exits_only_on_a_node_after_all_masters_have_passed(lab: Lab) -> None:
     assert_log_has_the_fault(operation)
 
 
-def test_exits_at_every_start_after_its_guard_has_ended(lab: Lab) -> None:
-    lab.releases.require_development_build()
-    fleet = lab.fleet()
-    operations = lab.operations(fleet)
-    old = fleet.release()
-    new = after(old)
+def await_unguarded_trial(lab: Lab, fleet: Fleet, operations: Operations) -> Machine:
+    """Starts an upgrade, and returns the first master when its guard has ended."""
+    new = after(fleet.release())
     operations.start(f"upgrade apply {operations.copy(lab.releases.deb(new))}")
     operations.await_condition("the first trial", lambda _: any(runs(master, new) for master in fleet.masters))
     (master,) = [master for master in fleet.masters if runs(master, new)]
     operations.await_condition(
         "the end of its guard", lambda _: not master.succeeds("systemctl is-active barque-maintenance")
     )
+    return master
+
+
+def test_freezes_after_its_guard_has_ended(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operations = lab.operations(fleet)
+    old = fleet.release()
+    master = await_unguarded_trial(lab, fleet, operations)
+
+    start = time.monotonic()
+    master.run("systemctl kill --kill-who=main --signal=STOP barque-master")
+    operation = operations.await_state("returned")
+    lab.measure("from the freeze until all machines are back", time.monotonic() - start, RETURN_SECONDS_TARGET)
+    assert master.name in operation["reason"], operation
+    assert_on_release(fleet.nodes, old)
+    fleet.wait_healthy()
+
+
+def test_exits_at_every_start_after_its_guard_has_ended(lab: Lab) -> None:
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operations = lab.operations(fleet)
+    old = fleet.release()
+    master = await_unguarded_trial(lab, fleet, operations)
 
     # Only a played release watches this file: see src/cli/machine/daemons/faults.rs.
     master.run("touch /run/barque-test-crash")

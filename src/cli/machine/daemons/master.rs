@@ -32,6 +32,7 @@ pub async fn run(args: MasterArgs) -> Result<(), Error> {
             notify::ready();
         }
     });
+    base::task::spawn("watchdog", notify::keep_pinging());
     let stopping = shutdown.stopping();
     let mut running = std::pin::pin!(master::run(options, up, stopping));
     tokio::select! {

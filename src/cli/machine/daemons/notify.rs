@@ -35,6 +35,15 @@ pub fn supervisor() -> Option<agent::Supervisor> {
     supervisor_in(|name| std::env::var(name).ok(), std::process::id())
 }
 
+/// Pings the supervisor for as long as the runtime runs tasks. A master has a supervisor only if it was started on trial.
+pub async fn keep_pinging() {
+    let Some(supervisor) = supervisor() else { return };
+    loop {
+        (supervisor.ping)();
+        tokio::time::sleep(supervisor.timeout / 4).await;
+    }
+}
+
 fn supervisor_in(variable: impl Fn(&str) -> Option<String>, pid: u32) -> Option<agent::Supervisor> {
     let number = |name: &str| variable(name)?.parse::<u64>().ok();
     let is_own = variable("WATCHDOG_PID").is_none_or(|watched| watched == pid.to_string());

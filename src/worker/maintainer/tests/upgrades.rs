@@ -238,7 +238,8 @@ async fn master_whose_agent_is_neither_active_nor_enabled_has_its_own_setting() 
 async fn crash_loop_after_the_guard_starts_the_installed_release_which_reports_it() {
     let mut machine = Machine::confirmed().await;
     let unit = machine.fake.system().text(&format!("/run/systemd/system/{MASTER}"));
-    assert!(unit.ends_with(" /usr/bin/barque maintenance-exit\n"), "{unit}");
+    assert!(unit.contains(" /usr/bin/barque maintenance-exit\n"), "{unit}");
+    assert!(unit.contains("\nWatchdogSec=60\n"), "{unit}");
     machine.process.take().unwrap().2.abort();
     for expected in [NEW, NEW, OLD] {
         crash_loop::run(machine.fake.system()).await.unwrap();
