@@ -104,8 +104,8 @@ fn next_after_end(operation: &Operation) -> Option<String> {
     }
 
     let release = operation.release.as_deref().unwrap_or_default();
+    let on_trial = names(|machine| machine.is_on_trial);
     if operation.has_trials() && operation.state() != State::Succeeded {
-        let on_trial = names(|machine| machine.is_on_trial);
         if !on_trial.is_empty() {
             return Some(format!(
                 "Release {release} may still be on trial on {}. A reboot returns a machine to its installed release.",
@@ -114,6 +114,13 @@ fn next_after_end(operation: &Operation) -> Option<String> {
         }
         let next = "Correct the cause, and run `barque upgrade apply` again.";
         return (operation.state() == State::Returned).then(|| next.to_owned());
+    }
+    if !on_trial.is_empty() {
+        return Some(format!(
+            "Release {release} is not installed on {}, where its trial goes on. Before `barque upgrade finish`, end that with \
+             `barque reboot NAME`, and run `barque upgrade apply` again with the same packages.",
+            text::names(&on_trial)
+        ));
     }
     if left.is_empty() {
         let next = "When you no longer need the way back to the previous release, run `barque upgrade finish`.";

@@ -75,7 +75,8 @@ fn has_agreed(pass: &Pass<'_>, master: &stop::Master) -> bool {
     is_only_voter || observation.agreeing.iter().any(|name| *name != master.name)
 }
 
-fn agent_report<'a>(pass: &Pass<'_>, index: usize, observed: &'a Observed) -> Option<&'a Report> {
+/// Returns the report of a machine's agent, if it has a node.
+pub fn agent_report<'a>(pass: &Pass<'_>, index: usize, observed: &'a Observed) -> Option<&'a Report> {
     observed.node?;
     if pass.machine(index).master.is_some() { observed.agent.report() } else { observed.answer.report() }
 }

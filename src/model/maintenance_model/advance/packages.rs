@@ -1,7 +1,7 @@
 //! The steps that stage and install a package. Neither restarts anything.
 
-use super::leaving;
 use super::pass::Pass;
+use super::{health, leaving};
 use crate::eligibility::{self, SILENT};
 use crate::limits::{INSTALL_DEADLINE, STAGE_DEADLINE};
 use crate::observation::{Answer, Observed};
@@ -65,7 +65,13 @@ pub fn installing(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
             "it has to begin its order"
         }
         Some(OrderState::Running { waits_for }) => waits_for.as_deref().unwrap_or("its package is being installed"),
-        Some(OrderState::Done) => return end_installation(pass, index, report),
+        Some(OrderState::Done) => {
+            let agent = health::agent_report(pass, index, observed);
+            if agent.is_some() || !observed.node.is_some_and(|node| node.is_ready) {
+                return end_installation(pass, index, report, agent);
+            }
+            "its agent does not answer"
+        }
         Some(OrderState::Failed(failure)) => {
             let machine = pass.machine_mut(index);
             if !machine.has_repeated && machine.boot_id != Some(text::line(&report.boot_id)) {
@@ -89,9 +95,10 @@ fn order_install(pass: &mut Pass<'_>, index: usize, report: &Report) {
     pass.order(index, Task::Install);
 }
 
-/// A machine that has booted the old release since its trial needs one more restart.
-fn end_installation(pass: &mut Pass<'_>, index: usize, report: &Report) {
-    let runs_new_release = pass.operation.leads_to(&report.release);
+/// A machine needs one more restart if a reboot or a crash loop has started the old release of a service since its trial.
+fn end_installation(pass: &mut Pass<'_>, index: usize, report: &Report, agent: Option<&Report>) {
+    let is_new = |report: &Report| pass.operation.leads_to(&report.release);
+    let runs_new_release = is_new(report) && agent.is_none_or(is_new);
     pass.close_order(index);
     let machine = pass.machine_mut(index);
     machine.boot_id = None;

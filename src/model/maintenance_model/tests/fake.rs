@@ -38,6 +38,8 @@ pub struct Fake {
     pub down_for: u64,
     /// Whether its report is late, although it is up.
     pub misses_ask: bool,
+    /// Whether a crash loop has ended the trial of the agent beside its master.
+    pub has_old_agent: bool,
     /// The pods on its node. A drain removes one in each second.
     pub pods: u32,
     pub reboots: u32,
@@ -71,6 +73,7 @@ impl Fake {
             defect: None,
             down_for: 0,
             misses_ask: false,
+            has_old_agent: false,
             pods: 3,
             reboots: 0,
             restarts: 0,
@@ -100,6 +103,17 @@ impl Fake {
             report.agent = Some(AgentCheck::Failed { message: "it stopped a healthy container".to_owned() });
         }
         Answer::Report(Box::new(report))
+    }
+
+    /// The answer of the agent beside a master.
+    pub fn agent_answer(&self) -> Answer {
+        let mut answer = if self.is_master { self.answer() } else { Answer::Silent };
+        if let Answer::Report(report) = &mut answer
+            && self.has_old_agent
+        {
+            report.release = OLD.to_owned();
+        }
+        answer
     }
 
     pub fn node_facts(&self) -> Option<NodeFacts> {
@@ -165,6 +179,7 @@ impl Fake {
 
     fn restart(&mut self, release: &str) {
         self.restarts += 1;
+        self.has_old_agent = false;
         self.report.release = release.to_owned();
         self.down_for = RESTART_SECONDS;
     }

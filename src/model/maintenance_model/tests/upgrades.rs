@@ -163,6 +163,27 @@ fn failed_installation_halts_and_cannot_be_cancelled() {
 }
 
 #[test]
+fn machine_that_is_skipped_during_the_installation_is_named_as_still_on_trial() {
+    let mut world = upgrading(FIVE);
+    world.fake("n1").defect = Some(Defect::PackageHeld);
+    world.finish(State::Halted);
+    world.skip("n1");
+    assert_has(world.finish(State::Succeeded).next.as_ref(), "0.6.0 is not installed on n1");
+}
+
+#[test]
+fn agent_that_has_left_its_trial_during_the_installation_is_restarted() {
+    let mut world = upgrading(FIVE);
+    world.fake("m3").defect = Some(Defect::PackageHeld);
+    world.finish(State::Halted);
+    world.fake("m3").has_old_agent = true;
+    world.fake("m3").defect = None;
+    world.control(Change::Resume).unwrap();
+    world.finish(State::Succeeded);
+    assert!(!world.fake("m3").has_old_agent);
+}
+
+#[test]
 fn crash_after_the_guard_has_ended_returns_all() {
     for name in ["m2", "n1"] {
         let mut world = upgrading(FIVE);

@@ -244,7 +244,7 @@ impl World {
         let has_pods = watch.needs_pods && machine.pods > 0;
         Observed {
             answer: machine.answer(),
-            agent: if machine.is_master { machine.answer() } else { Answer::Silent },
+            agent: machine.agent_answer(),
             node: machine.node_facts(),
             plan: watch.needs_plan.then(|| Ok(DrainPlan { harmed: vec![], displaced: vec![web] })),
             pods_left: has_pods.then(|| "pod shop/web-1 cannot be evicted: budget web".to_owned()),
