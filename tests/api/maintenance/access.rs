@@ -137,6 +137,12 @@ fn each_path_admits_only_its_callers() {
     }
 }
 
+/// The URI of an audit event, without the timeout that the client appends.
+fn path_of(event: &Value) -> &str {
+    let uri = event["requestURI"].as_str().expect("a URI");
+    uri.split_once('?').map_or(uri, |(path, _)| path)
+}
+
 #[test]
 fn the_default_audit_policy_records_user_and_digest() {
     let cluster = cluster(1, 0);
@@ -156,13 +162,13 @@ fn the_default_audit_policy_records_user_and_digest() {
         let parsed = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let is_of_account = |event: &Value| event["user"]["username"].to_string().contains("system:serviceaccount:");
         let events: Vec<Value> = parsed.filter(is_of_account).collect();
-        events.iter().any(|event| event["requestURI"] == api::UPGRADE).then_some(events)
+        events.iter().any(|event| path_of(event) == api::UPGRADE).then_some(events)
     });
     let expected = [("tenant", &*path, "forbid"), ("root", &*path, "allow"), ("root", api::UPGRADE, "allow")];
     assert_eq!(events.len(), expected.len(), "reads of the status are not logged: {events:#?}");
     for (event, (account, uri, decision)) in events.iter().zip(expected) {
         assert_eq!(event["user"]["username"], format!("system:serviceaccount:default:{account}"));
-        assert_eq!(event["requestURI"], uri);
+        assert_eq!(path_of(event), uri);
         assert_eq!(event["annotations"]["authorization.k8s.io/decision"], decision);
         assert_eq!(event["annotations"]["maintenance.barque/digests"], sha256(&file));
     }

@@ -79,7 +79,8 @@ impl AuditContext {
         };
         if log.is_some() {
             collected.record.received = base::clock::now();
-            collected.record.uri = request.uri().to_string();
+            // With HTTP/2 the whole URI also has a scheme and a host, which Kubernetes does not log.
+            collected.record.uri = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
             collected.record.source_ips = addresses(headers, from.ip());
             collected.record.user_agent = header_text(headers, &USER_AGENT).to_owned();
         }
