@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::counters::Counters;
-use crate::integrity::comparison::Comparison;
+use crate::integrity::comparison::{self, Comparison};
 use crate::integrity::salvage::{FileWatch, Salvage};
 use crate::integrity::scrub::Scrub;
 use crate::integrity::{Checkpoints, Findings, LastKnown};
@@ -606,6 +606,16 @@ impl Drop for Consensus {
     }
 }
 
+impl comparison::Leader for Arc<Inner> {
+    fn is_leading(&self) -> bool {
+        self.tenure().is_some()
+    }
+
+    fn step_aside(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(transfer::step_aside(self, None))
+    }
+}
+
 impl Inner {
     /// Publishes the leadership; wakes receivers only when it has changed.
     pub fn set_leadership(&self, leadership: Leadership) {
@@ -659,7 +669,7 @@ impl Inner {
             monitor: Arc::clone(&self.monitor),
             counters: Arc::clone(&self.counters),
             options,
-            inner: Arc::clone(self),
+            leader: Box::new(Arc::clone(self)),
         }
     }
 

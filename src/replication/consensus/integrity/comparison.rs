@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::rt::WatchReceiver;
 use store::Replica;
 use tokio::time::Instant;
@@ -16,9 +17,8 @@ use super::checkpoints::{Checkpoint, Checkpoints};
 use super::findings::{Findings, Round};
 use super::message::Digests;
 use super::releases::{RepairOptions, Resignation, reason_against_repair};
-use crate::consensus::Inner;
+use crate::Error;
 use crate::counters::{Counters, count};
-use crate::leadership::transfer;
 use crate::network::{Peers, Request, Response};
 use crate::quorum::is_quorum;
 use crate::rollback::{Halt, Monitor};
@@ -28,6 +28,14 @@ use crate::types::{LogId, Member, Raft};
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 /// Entries in one request.
 pub const SAMPLES_MAX: usize = 8;
+
+/// This master in its role as the leader, which it gives up when it is outvoted.
+pub trait Leader: Send + Sync {
+    fn is_leading(&self) -> bool;
+
+    /// Transfers leadership to any other voter.
+    fn step_aside(&self) -> BoxFuture<'_, Result<(), Error>>;
+}
 
 /// What the comparison needs.
 pub struct Comparison {
@@ -40,8 +48,7 @@ pub struct Comparison {
     pub monitor: Arc<Monitor>,
     pub counters: Arc<Counters>,
     pub options: RepairOptions,
-    /// For the transfer of leadership.
-    pub inner: Arc<Inner>,
+    pub leader: Box<dyn Leader>,
 }
 
 impl Comparison {
@@ -62,7 +69,7 @@ impl Comparison {
                 self.monitor.halt(Halt::Damaged(reason));
             } else if self.must_step_aside(&mut resignation) {
                 warn!("transferring leadership, because the state of this master differs from that of a majority");
-                if let Err(error) = transfer::step_aside(&self.inner, None).await {
+                if let Err(error) = self.leader.step_aside().await {
                     warn!(%error, "stepped down without a known successor");
                 }
             }
@@ -73,7 +80,7 @@ impl Comparison {
     fn must_step_aside(&self, resignation: &mut Resignation) -> bool {
         let config = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let voters = config.membership().get_joint_config();
-        let may_step_aside = self.inner.tenure().is_some() && !(self.options.is_on_trial)(&self.replica.shared());
+        let may_step_aside = self.leader.is_leading() && !(self.options.is_on_trial)(&self.replica.shared());
         resignation.is_due(voters, &self.findings.round(), &self.findings.suspects(), may_step_aside)
     }
 
