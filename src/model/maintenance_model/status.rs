@@ -115,13 +115,6 @@ fn next_after_end(operation: &Operation) -> Option<String> {
         let next = "Correct the cause, and run `barque upgrade apply` again.";
         return (operation.state() == State::Returned).then(|| next.to_owned());
     }
-    if !on_trial.is_empty() {
-        return Some(format!(
-            "Release {release} is not installed on {}, where its trial goes on. Before `barque upgrade finish`, end that with \
-             `barque reboot NAME`, and run `barque upgrade apply` again with the same packages.",
-            text::names(&on_trial)
-        ));
-    }
     if left.is_empty() {
         let next = "When you no longer need the way back to the previous release, run `barque upgrade finish`.";
         return Some(next.to_owned());
@@ -131,5 +124,10 @@ fn next_after_end(operation: &Operation) -> Option<String> {
     } else {
         "`barque upgrade apply --installed` again"
     };
-    Some(format!("Not upgraded to {release}: {}. When they are in order, run {command}.", text::names(&left)))
+    let mut next = format!("Not upgraded to {release}: {}. When they are in order, run {command}.", text::names(&left));
+    if !on_trial.is_empty() {
+        // Until then such a machine counts as upgraded, although a reboot starts its previous release.
+        next += &format!(" First end the trial on {} with `barque reboot NAME`.", text::names(&on_trial));
+    }
+    Some(next)
 }

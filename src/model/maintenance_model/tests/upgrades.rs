@@ -168,7 +168,7 @@ fn machine_that_is_skipped_during_the_installation_is_named_as_still_on_trial() 
     world.fake("n1").defect = Some(Defect::PackageHeld);
     world.finish(State::Halted);
     world.skip("n1");
-    assert_has(world.finish(State::Succeeded).next.as_ref(), "0.6.0 is not installed on n1");
+    assert_has(world.finish(State::Succeeded).next.as_ref(), "First end the trial on n1");
 }
 
 #[test]
