@@ -140,6 +140,7 @@ class RpmScripts(InFolder):
 
     def test_removal_stops_the_services_and_deletes_no_data(self) -> None:
         expected = [
+            "systemctl stop barque-maintenance",
             "systemctl stop barque-node barque-master",
             "systemctl disable barque-node barque-master",
             "barque leave --stop-only",

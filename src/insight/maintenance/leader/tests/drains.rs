@@ -138,7 +138,7 @@ async fn only_workloads_that_were_available_are_waited_for() {
 
 #[tokio::test(start_paused = true)]
 async fn preview_names_the_empty_dirs_on_disk_and_the_reboot_starts() {
-    let site = Site::new();
+    let site = Site::running();
     for (name, kind, source) in [
         ("disk", "ReplicaSet", json!({})),
         ("memory", "ReplicaSet", json!({"medium": "Memory"})),
