@@ -41,6 +41,8 @@ esac
 # every compiled crate.
 PACKAGES=(--package client_program)
 if [ "$SYSTEM" = linux ]; then PACKAGES+=(--package barque); fi
+# With this feature the program can play a later release, which the tests of upgrades need.
+if [ "$SYSTEM" = linux ] && [ "$PROFILE" = dev ]; then PACKAGES+=(--features barque/shared-build); fi
 
 if [ "$PROFILE" = crates ]; then
   cd "$CHECKOUT"
