@@ -1,6 +1,7 @@
 //! The plan of an upgrade: which master or node is next. Pure.
 
 use objects::CompactSort;
+use semver::Version;
 use serde::Serialize;
 
 /// A release, and the newest level of the cluster that it knows.
@@ -93,6 +94,13 @@ impl Cluster {
     pub fn nodes_left(&self, release: &Release) -> Vec<&Node> {
         let has_other_version = |node: &Node| release.version.as_deref() != Some(node.version.as_str());
         self.nodes.iter().filter(|node| has_other_version(node) || node.is_too_old_for_policies()).collect()
+    }
+
+    /// The newest release of a master, if it is newer than `release`.
+    pub fn release_newer_than(&self, release: &Release) -> Option<Version> {
+        let version = |release: &Release| Version::parse(release.version.as_deref()?).ok();
+        let newest = self.masters.iter().filter_map(|master| version(&master.release)).max()?;
+        (newest > version(release)?).then_some(newest)
     }
 
     /// The next step towards `release`.

@@ -8,10 +8,12 @@ use super::plan::{Cluster, Release, Step};
 pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String], outages: &[String]) -> String {
     let mut out = String::new();
     let version = own.version.as_deref().unwrap_or_default();
+    let newer = cluster.release_newer_than(own);
+    let direction = if newer.is_some() { "Downgrading" } else { "Upgrading" };
     // Writing to a string cannot fail.
     let _ = writeln!(
         out,
-        "Upgrading to release {version} (level {}); the cluster is at level {}.\n",
+        "{direction} to release {version} (level {}); the cluster is at level {}.\n",
         own.level, cluster.level
     );
     let _ = writeln!(out, "{:<20} {:<12} {:>5}  {:<12} {:>6}  UPGRADED", "MASTER", "RELEASE", "LEVEL", "ROLE", "LAG");
@@ -41,6 +43,13 @@ pub fn render(cluster: &Cluster, own: &Release, obstacles: &[String], outages: &
     }
     for obstacle in obstacles {
         let _ = writeln!(out, "! {obstacle}");
+    }
+    if let Some(newer) = newer {
+        let _ = writeln!(
+            out,
+            "This command is older than the cluster's release {newer}, so it plans the way back.\n\
+             If you do not want that, install the newer release where you run commands."
+        );
     }
     if obstacles.is_empty() {
         for outage in outages {
@@ -126,6 +135,8 @@ mod tests {
         assert!(text.ends_with("! Master master-2 is unreachable.\n") && !text.contains("Next"), "{text}");
         let text = render(&cluster, &release("0.1.0", 1), &[], &[]);
         assert!(text.contains("Next: install release 0.1.0 on master-2"), "the way back: {text}");
+        assert!(text.starts_with("Downgrading to release 0.1.0"), "{text}");
+        assert!(text.contains("older than the cluster's release 0.2.0"), "{text}");
         let level = state::level::MAINTENANCE;
         let text = render(&Cluster { level, ..cluster }, &release("0.6.0", level), &[], &[]);
         assert!(text.ends_with("one command: barque upgrade apply PACKAGE...\n"), "{text}");
