@@ -154,7 +154,8 @@ impl<'a> Outcome<'a> {
             Effect::Stays => {
                 let message = refusal.map_or("", |refusal| refusal.message.as_str());
                 let (cause, clause) = describe_refusal(message, self.has_unready_pod(&verdict.workload.key()));
-                verdict.refusal = cause;
+                // After a failed move, the usual remedy of one more replica would fail in the same way.
+                verdict.refusal = cause.filter(|cause| *cause != Refusal::Budget || course.failed_move.is_none());
                 let mut reason = clause.to_owned();
                 if let Some(failure) = course.failed_move {
                     reason += &format!(", and {failure}");

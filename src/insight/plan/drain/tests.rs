@@ -109,7 +109,7 @@ fn failed_move_is_the_reason_for_an_outage_and_for_a_refusal() {
     assert_eq!((down.effect, down.reason.as_str()), (Effect::Down, "its replacement exceeds a quota"));
 
     let stays = before.verdict(&failed, Some("Cannot evict pod as it would violate the pod's disruption budget."));
-    assert_eq!(stays.effect, Effect::Stays);
+    assert_eq!((stays.effect, stays.refusal), (Effect::Stays, None), "another replica would fail in the same way");
     assert_eq!(stays.reason, "its disruption budget allows no eviction, and its replacement exceeds a quota");
 }
 
