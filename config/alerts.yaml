@@ -111,7 +111,7 @@ groups:
     expr: max by (job) (barque_reboot_schedule_blocked and barque_raft_has_leader == 1) == 1
     for: 10m
     labels: {severity: warning, finding: reboot-schedule-blocked}
-    annotations: {summary: "The scheduled reboots of {{ $labels.job }} cannot start. `barque maintenance status` shows why."}
+    annotations: {summary: "The schedule of {{ $labels.job }} cannot reboot every machine. `barque maintenance status` shows why."}
 
 - name: barque-storage
   rules:

@@ -12,7 +12,7 @@ const RETURN_SHOWN_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(
 pub struct MaintenanceFacts {
     /// The present operation, or else the last one.
     pub operation: Option<OperationFacts>,
-    /// Why the schedule's last window rebooted nothing, although machines asked for it.
+    /// Why the schedule's last window gave no reboot to a machine that asked for one.
     pub schedule_problem: Option<String>,
 }
 

@@ -154,7 +154,7 @@ pub struct Status {
     pub schedule: Option<Schedule>,
     /// When the schedule's present or next window opens.
     pub window: Option<Timestamp>,
-    /// Why the schedule's last window rebooted nothing, although machines asked for it.
+    /// Why the schedule's last window gave no reboot to a machine that asked for one.
     pub schedule_problem: Option<String>,
 }
 

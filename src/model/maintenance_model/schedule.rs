@@ -29,7 +29,7 @@ pub struct ScheduleRecord {
     pub schedule: Schedule,
     /// See [`schedule_problem`](crate::start::schedule_problem).
     pub problem: Option<String>,
-    /// The id of the last operation when the problem was found.
+    /// The id of the latest operation when the problem was found, including one that started then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem_follows: Option<String>,
     #[serde(flatten)]

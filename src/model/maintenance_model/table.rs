@@ -108,9 +108,13 @@ pub fn schedule_sentences(status: &Status, now: Timestamp) -> Vec<String> {
     if let Some(opening) = status.window {
         let words = if opening <= now { "The window has been open since" } else { "The next window opens at" };
         sentences.push(format!("{words} {}.", time_in(opening, zone)));
+        let is_of_window = |last: &OperationStatus| last.started_by.is_none() && last.started_at >= opening;
+        if status.operation.as_ref().is_some_and(is_of_window) {
+            sentences.push("It has started its operation, so further machines wait for the next window.".to_owned());
+        }
     }
     if let Some(problem) = &status.schedule_problem {
-        sentences.push(format!("The last window rebooted nothing: {problem}"));
+        sentences.push(format!("Not every machine got its reboot: {problem}"));
     }
     sentences
 }

@@ -58,8 +58,9 @@ pub enum RebootCommand {
     /// No machine begins outside a window, but one that has begun is finished. After a halt, nothing is rebooted until
     /// `barque maintenance resume`, `skip` or `cancel`.
     ///
-    /// A window lasts from a minute to 7 days, and starts at most one operation. Machines that opt out, or that would
-    /// cause an outage without --allow-downtime, are skipped and named. The data of emptyDir volumes is lost unasked.
+    /// A window lasts from a minute to 7 days, and starts at most one operation. Machines that opt out, cannot be
+    /// drained, or would cause an outage without --allow-downtime, are skipped and named.
+    /// The data of emptyDir volumes is lost unasked.
     ///
     /// A rebuild or restore of the cluster discards the schedule: set it again.
     ///

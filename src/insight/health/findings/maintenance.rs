@@ -14,7 +14,7 @@ pub fn find(seen: &Observation) -> Vec<Finding> {
     if let Some(problem) = &maintenance.schedule_problem {
         found.push(Warning.finding(
             "reboot-schedule-blocked",
-            format!("Machines need a reboot, but the schedule could not start one. {}", sentence(problem)),
+            format!("The schedule could not reboot every machine that needs it. {}", sentence(problem)),
             "`barque reboot --all --if-required --dry-run` shows what is in the way now.",
         ));
     }

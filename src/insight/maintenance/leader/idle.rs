@@ -53,8 +53,9 @@ impl Leader {
 
         let mut changes = Vec::new();
         let problem = start::schedule_problem(&start);
-        if problem != record.problem {
-            let problem_follows = last.as_ref().map(|last| last.id.clone());
+        // The success of the operation that starts now does not solve the problem of a machine that it leaves out.
+        if problem != record.problem || (problem.is_some() && start.operation.is_some()) {
+            let problem_follows = start.operation.as_ref().or(last.as_deref()).map(|operation| operation.id.clone());
             let changed = ScheduleRecord { problem, problem_follows, ..record.clone() };
             changes.push(records::put(records::schedule_key(), &changed));
         }

@@ -49,6 +49,11 @@ pub fn scheduled(
             continue;
         }
         let verdict = draft.judge(index, Action::Reboot);
+        // Any other obstacle passes by itself or concerns the whole cluster, so the leader tries again in this window.
+        if let Some(obstacle) = verdict.obstacles.iter().find(|obstacle| obstacle.is_about_workloads()) {
+            draft.skip(index, &obstacle.to_string());
+            continue;
+        }
         match verdict.outages.first() {
             Some(outage) if !schedule.allow_downtime => {
                 draft.skip(index, &format!("{outage} The schedule lacks --allow-downtime"));
@@ -59,11 +64,8 @@ pub fn scheduled(
     draft.finish(false)
 }
 
-/// Returns why a window has started nothing, although machines ask for a reboot or may do so.
+/// Returns why a window gives no reboot to a machine that asks for one, or may do so.
 pub fn schedule_problem(start: &Start) -> Option<String> {
-    if start.operation.is_some() {
-        return None;
-    }
     if let Some(refusal) = start.preview.refusals.first() {
         return Some(refusal.clone());
     }

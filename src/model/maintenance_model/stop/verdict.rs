@@ -66,6 +66,16 @@ pub enum Obstacle {
     EvictionRefused(Workload),
 }
 
+impl Obstacle {
+    /// Whether pods of the stopping machine cannot leave it. Other machines may stop nevertheless.
+    pub fn is_about_workloads(&self) -> bool {
+        matches!(
+            self,
+            Self::NoCapacity(_) | Self::BudgetExhausted(_) | Self::WebhookFails(_) | Self::EvictionRefused(_)
+        )
+    }
+}
+
 impl fmt::Display for Obstacle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {

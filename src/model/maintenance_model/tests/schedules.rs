@@ -5,7 +5,8 @@ use super::world::{FIVE, World, assert_has};
 use crate::api::{Schedule, State};
 use crate::orders::Allowed;
 use crate::record::Step;
-use crate::{Start, schedule, start, table};
+use crate::stop::{Harm, Workload};
+use crate::{Start, schedule, start, status, table};
 
 fn schedule_of(cron: &str, zone: Option<&str>, window_seconds: u64) -> Schedule {
     Schedule { cron: cron.to_owned(), time_zone: zone.map(str::to_owned), window_seconds, allow_downtime: false }
@@ -115,8 +116,46 @@ fn machines_that_opt_out_or_cause_an_outage_are_left_out() {
     let mut world = World::new(&["m1", "n1", "n2"]);
     world.fake("n1").report.allowed = Allowed::None;
     let start = open(&mut world, &schedule);
-    assert_eq!((start.preview.machines.len(), start::schedule_problem(&start)), (1, None));
+    assert_eq!(start.preview.machines.len(), 1);
+    assert_has(start::schedule_problem(&start).as_ref(), "was left out");
 
     world.machines.pop();
     assert_has(start::schedule_problem(&open(&mut world, &schedule)).as_ref(), "--allow-downtime");
+}
+
+#[test]
+fn workload_that_cannot_leave_one_machine_holds_up_no_other() {
+    let schedule = schedule_of("0 0 * * *", None, 3600);
+    let mut world = World::new(FIVE);
+    world.fake("n1").report.is_reboot_required = true;
+    world.fake("n2").report.is_reboot_required = true;
+    let mut survey = world.survey();
+    let window = schedule::due(&schedule, None, world.now()).unwrap();
+    let mut block = |node: &str| {
+        let workload = Workload { name: "db".into(), harm: Harm::BudgetExhausted, reason: String::new() };
+        survey.nodes.get_mut(node).unwrap().harmed.push(workload);
+        start::scheduled(&schedule, window, &survey, None, world.origin())
+    };
+
+    let operation = block("n1").operation.unwrap();
+    let rebooted = operation.machines.iter().filter(|machine| machine.skipped.is_none());
+    assert_eq!(rebooted.map(|machine| machine.name()).collect::<Vec<_>>(), ["n2"]);
+    assert_has(start::schedule_problem(&block("n2")).as_ref(), "Machine n1 was left out: db cannot be evicted");
+}
+
+#[test]
+fn open_window_says_that_it_has_had_its_operation() {
+    let schedule = schedule_of("0 0 * * *", None, 3 * 3600);
+    let mut world = World::new(FIVE);
+    let start = open(&mut world, &schedule);
+    world.start(start);
+    world.finish(State::Succeeded);
+    world.record.as_mut().unwrap().started_by = None;
+    let record = schedule::ScheduleRecord { schedule, ..Default::default() };
+    for (seconds_later, is_used) in [(0, true), (24 * 3600, false)] {
+        world.second += seconds_later;
+        let status = status::of(world.record.as_ref(), Some(&record), world.now());
+        let text = table::schedule_sentences(&status, world.now()).join(" ");
+        assert_eq!(text.contains("wait for the next window"), is_used, "{text}");
+    }
 }

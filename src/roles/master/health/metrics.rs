@@ -209,7 +209,7 @@ impl Gauges {
             has_returned,
         );
         let is_blocked = facts.maintenance.schedule_problem.is_some();
-        self.one("reboot_schedule_blocked", "Whether the schedule could not start the required reboots", is_blocked);
+        self.one("reboot_schedule_blocked", "Whether the schedule could not reboot every machine", is_blocked);
         let leads = facts.leader == Some(facts.id);
         let help = "On the leader: whether an operation works on a master, and all others are reachable";
         self.one("masters_down_as_planned", help, leads && facts.are_masters_down_as_planned());

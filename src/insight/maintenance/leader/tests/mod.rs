@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use maintenance_model::api::{Change, RebootRequest, Schedule, ScheduleRequest, State, UpgradeRequest};
 use maintenance_model::decision::NodeChange;
-use maintenance_model::orders::Task;
+use maintenance_model::orders::{Allowed, Task};
 use maintenance_model::package::{Format, Package};
 use maintenance_model::record::{MachineId, Operation, Step};
 use maintenance_model::schedule::ScheduleRecord;
@@ -213,6 +213,25 @@ async fn no_schedule_is_written_below_the_level() {
     let request = ScheduleRequest { schedule: Some(weekly()) };
     assert_eq!(site.service("m1").schedule("admin".to_owned(), request).await.unwrap_err().code, 409);
     assert!(site.store.current().get(&records::schedule_key()).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn machine_that_the_schedule_leaves_out_remains_a_problem_after_the_others_have_rebooted() {
+    let site = Site::running();
+    for (name, allowed) in [("n1", Allowed::All), ("n2", Allowed::None)] {
+        let mut world = site.world();
+        let report = &mut world.machines.get_mut(name).unwrap().report;
+        report.is_reboot_required = true;
+        report.allowed = allowed;
+    }
+    let request = ScheduleRequest { schedule: Some(Schedule { window_seconds: 7 * 24 * 3600, ..weekly() }) };
+    site.service("m1").schedule("admin".to_owned(), request).await.unwrap();
+    site.wait_until(|| records::operation(&site.store.current(), CLUSTER).is_some_and(|last| last.has_ended())).await;
+    tokio::time::sleep(10 * super::PASS_PAUSE).await;
+
+    assert_eq!(site.world().who_began(&Task::Reboot), ["n1"]);
+    let problem = site.service("m2").status().await.unwrap().schedule_problem.unwrap();
+    assert!(problem.starts_with("Machine n2 was left out"), "{problem}");
 }
 
 #[tokio::test(start_paused = true)]
