@@ -6,7 +6,7 @@ use super::{Origin, Start, Survey, SurveyedNode};
 use crate::api::{Kind, Preview, StartOptions, State};
 use crate::observation::Answer;
 use crate::record::{Machine, Operation, Phase, Step};
-use crate::stop::{self, Action, Stop, Verdict};
+use crate::stop::{self, Action, Obstacle, Stop, Verdict};
 use crate::{eligibility, names, status, text};
 
 /// The most refusals, the most outages and the most losses that a preview lists.
@@ -119,9 +119,15 @@ impl<'a> Draft<'a> {
         stop::decide(&self.survey.cluster, &stop)
     }
 
-    pub fn add_verdict(&mut self, verdict: &Verdict) {
+    pub fn add_verdict(&mut self, index: usize, verdict: &Verdict) {
         for obstacle in &verdict.obstacles {
-            self.refuse(obstacle.to_string());
+            // A failing webhook refuses the pods of every machine.
+            if obstacle.is_about_workloads() && !matches!(obstacle, Obstacle::WebhookFails(_)) {
+                let name = self.operation.machines[index].name();
+                self.refuse(format!("{obstacle} To go on without machine {name}, add --skip {name}."));
+            } else {
+                self.refuse(obstacle.to_string());
+            }
         }
         for outage in &verdict.outages {
             add_sentence(&mut self.outages, outage.to_string());

@@ -23,7 +23,7 @@ pub fn reboot(request: &RebootRequest, survey: &Survey, last: Option<&Operation>
     let mut draft = select(request, survey, origin);
     for index in draft.remaining() {
         match check(&draft, index) {
-            Ok(()) => draft.add_verdict(&draft.judge(index, Action::Reboot)),
+            Ok(()) => draft.add_verdict(index, &draft.judge(index, Action::Reboot)),
             Err(reason) => draft.refuse_machine(index, &reason),
         }
     }
@@ -58,7 +58,7 @@ pub fn scheduled(
             Some(outage) if !schedule.allow_downtime => {
                 draft.skip(index, &format!("{outage} The schedule lacks --allow-downtime"));
             }
-            _ => draft.add_verdict(&verdict),
+            _ => draft.add_verdict(index, &verdict),
         }
     }
     draft.finish(false)

@@ -43,7 +43,7 @@ pub fn upgrade(request: &UpgradeRequest, survey: &Survey, last: Option<&Operatio
         }
     }
     for index in draft.remaining() {
-        draft.add_verdict(&draft.judge(index, Action::Restart));
+        draft.add_verdict(index, &draft.judge(index, Action::Restart));
     }
     draft.finish(request.options.dry_run)
 }

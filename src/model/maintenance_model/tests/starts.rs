@@ -138,6 +138,15 @@ fn outages_are_listed_and_need_consent() {
 }
 
 #[test]
+fn workload_that_cannot_leave_is_refused_with_the_name_of_its_machine() {
+    let world = World::new(FIVE);
+    let mut survey = world.survey();
+    let workload = Workload { name: "db".into(), harm: Harm::BudgetExhausted, reason: String::new() };
+    node(&mut survey, "n2").harmed.push(workload);
+    assert_refused(&start::reboot(&all(), &survey, None, world.origin()), "add --skip n2");
+}
+
+#[test]
 fn losses_of_the_rebooted_machines_are_listed_and_need_no_consent() {
     let world = World::new(FIVE);
     let mut survey = world.survey();
