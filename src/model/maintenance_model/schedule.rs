@@ -70,8 +70,32 @@ pub fn validate(schedule: &Schedule, now: Timestamp) -> Result<(), String> {
 pub fn window(schedule: &Schedule, now: Timestamp) -> Option<Window> {
     let (cron, zone) = parse(schedule).ok()?;
     let length = SignedDuration::from_secs(i64::try_from(schedule.window_seconds).ok()?);
-    let opens = cron.last(now.checked_sub(length).ok()?, now, &zone).or_else(|| cron.next(now, &zone))?;
+    let earliest = now.checked_sub(length).ok()?;
+    let open = cron.last(earliest, now, &zone).max(skipped_openings(&cron, &zone, earliest, now).pop());
+    let opens = match open {
+        Some(opens) => opens,
+        None => {
+            let next = cron.next(now, &zone)?;
+            skipped_openings(&cron, &zone, now, next).first().copied().unwrap_or(next)
+        }
+    };
     Some(Window { opens, closes: opens.checked_add(length).ok()? })
+}
+
+/// Returns the moments at which clocks go forward and skip a time of the schedule. Its window opens then instead.
+fn skipped_openings(cron: &Cron, zone: &TimeZone, after: Timestamp, until: Timestamp) -> Vec<Timestamp> {
+    let mut openings = Vec::new();
+    for transition in zone.following(after).take_while(|transition| transition.timestamp() <= until) {
+        let moment = transition.timestamp();
+        let Ok(just_before) = moment.checked_sub(SignedDuration::from_secs(1)) else { continue };
+        let former_offset = zone.to_offset(just_before);
+        let gap = transition.offset().duration_since(former_offset);
+        let next_without_change = cron.next(just_before, &TimeZone::fixed(former_offset));
+        if next_without_change.is_some_and(|next| next.duration_since(moment) < gap) {
+            openings.push(moment);
+        }
+    }
+    openings
 }
 
 /// Returns the open window if an operation may start in it now.

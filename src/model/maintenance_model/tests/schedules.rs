@@ -56,6 +56,25 @@ fn window_follows_its_time_zone_and_excludes_its_end() {
 }
 
 #[test]
+fn window_whose_time_the_clocks_skip_opens_when_they_go_forward() {
+    // On 2027-03-28 at 01:00 UTC, Berlin's clocks go from 02:00 to 03:00.
+    for (cron, now, opens) in [
+        ("30 2 * * sun", "2027-03-27T00:00:00Z", "2027-03-28T01:00:00Z"),
+        ("30 2 * * sun", "2027-03-28T01:00:00Z", "2027-03-28T01:00:00Z"),
+        ("30 2 * * sun", "2027-03-28T01:59:59Z", "2027-03-28T01:00:00Z"),
+        ("30 2 * * sun", "2027-03-28T02:00:00Z", "2027-04-04T00:30:00Z"),
+        ("30 3 * * sun", "2027-03-27T00:00:00Z", "2027-03-28T01:30:00Z"),
+        ("30 2 * * mon", "2027-03-27T00:00:00Z", "2027-03-29T00:30:00Z"),
+        // In autumn no time is skipped.
+        ("0 3 * * sun", "2027-10-30T00:00:00Z", "2027-10-31T02:00:00Z"),
+    ] {
+        let schedule = schedule_of(cron, Some("Europe/Berlin"), 3600);
+        let window = schedule::window(&schedule, now.parse().unwrap()).unwrap();
+        assert_eq!(window.opens.to_string(), opens, "{cron} at {now}");
+    }
+}
+
+#[test]
 fn no_reboot_begins_after_the_window_has_closed() {
     for seconds in 60..200 {
         let mut world = World::new(FIVE);
