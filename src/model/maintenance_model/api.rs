@@ -84,6 +84,8 @@ pub struct Started {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Preview {
+    /// The release that an upgrade leads to.
+    pub release: Option<String>,
     /// The machines, in their order.
     pub machines: Vec<MachineStatus>,
     /// The machines that are left out. Each one's `note` says why.

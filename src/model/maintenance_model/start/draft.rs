@@ -138,7 +138,8 @@ impl<'a> Draft<'a> {
         if !self.outages.is_empty() && !self.operation.allow_downtime {
             self.refusals.push("The outages cannot be avoided: add --allow-downtime to accept them.".to_owned());
         }
-        let mut preview = Preview { outages: self.outages, refusals: self.refusals, ..Preview::default() };
+        let release = self.operation.release.clone();
+        let mut preview = Preview { release, outages: self.outages, refusals: self.refusals, ..Preview::default() };
         for machine in &self.operation.machines {
             let rows = if machine.step == Step::Skipped { &mut preview.skipped } else { &mut preview.machines };
             rows.push(status::row(&self.operation, machine));

@@ -3,6 +3,7 @@
 use explain::text::counted;
 use maintenance_model::api::{Kind, Preview};
 use maintenance_model::table::noun;
+use semver::Version;
 
 use super::table::paragraph;
 use crate::Error;
@@ -23,10 +24,23 @@ pub fn render(preview: &Preview) -> String {
         text += &paragraph("  ", &order);
         text.push('\n');
     }
+    if let Some((from, to)) = downgrade(preview) {
+        let warning =
+            format!("This is a downgrade, from {from} to {to}. First follow \"Rolling back\" in the notes of {from}.");
+        text += &paragraph("", &warning);
+        text.push('\n');
+    }
     text += &block("Skipped", &skipped(preview));
     text += &block("Unavoidable outages", &preview.outages);
     text += &block("Lost for good", &preview.losses);
     text + &block("Cannot start", &preview.refusals)
+}
+
+/// The newest release of a machine and the release of the upgrade, if the latter is older.
+fn downgrade(preview: &Preview) -> Option<(Version, Version)> {
+    let to = Version::parse(preview.release.as_deref()?).ok()?;
+    let from = preview.machines.iter().filter_map(|machine| Version::parse(&machine.release).ok()).max()?;
+    (to < from).then_some((from, to))
 }
 
 /// One item for each reason, because hundreds of machines may share it.
@@ -92,13 +106,25 @@ mod tests {
     }
 
     #[test]
+    fn older_release_is_called_a_downgrade() {
+        for (release, is_downgrade) in [(Some("0.9.0"), true), (Some("0.10.0"), false), (None, false)] {
+            let machines =
+                ["0.8.0", "0.10.0"].map(|release| MachineStatus { release: release.into(), ..machine("m", None) });
+            let preview =
+                Preview { release: release.map(String::from), machines: machines.into(), ..Preview::default() };
+            let text = render(&preview);
+            assert_eq!(text.contains("This is a downgrade, from 0.10.0 to 0.9.0."), is_downgrade, "{text}");
+        }
+    }
+
+    #[test]
     fn preview_has_the_order_and_groups_the_skipped_machines() {
         let preview = Preview {
             machines: vec![machine("m2", None), machine("m1", None)],
             skipped: vec![machine("n1", Some("down")), machine("n2", Some("opted out")), machine("n3", Some("down"))],
             outages: vec!["pod db\x1b[2J".into()],
             losses: vec!["the emptyDir e".into()],
-            refusals: Vec::new(),
+            ..Preview::default()
         };
         let expected = "2 machines, in this order\n  m2, m1\n\nSkipped\n  - each of n1 and n3: down\n  - n2: opted out\n\n\
                         Unavoidable outages\n  - pod db\\u{1b}[2J\n\nLost for good\n  - the emptyDir e\n\n";
