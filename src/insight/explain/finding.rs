@@ -49,6 +49,7 @@ pub enum Cause {
     Moving,
     DrainRefused,
     Cordoned,
+    Maintenance,
     Taint,
     NodeSelector,
     HostPort,

@@ -6,20 +6,13 @@
 use std::sync::Arc;
 
 use maintenance_model::record::Operation;
+pub use maintenance_model::record::{RESOURCE, operation_key};
 use maintenance_model::schedule::ScheduleRecord;
 use objects::{Key, Kind, Object, Status};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use state::{Change, Precondition, State, Stored};
-
-/// The resource of both records. A group without a dot cannot be that of a custom resource.
-pub const RESOURCE: &str = "maintenances.barque";
-
-/// The key of the present operation, or else of the last one.
-pub fn operation_key() -> Key {
-    Key::new(RESOURCE, "", "operation")
-}
 
 /// The key of the schedule of reboots.
 pub fn schedule_key() -> Key {

@@ -6,12 +6,21 @@ use std::collections::BTreeMap;
 use std::ops::Not;
 
 use jiff::Timestamp;
+use objects::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::api::{Kind, State};
 use crate::orders::{Order, OrderId, Task};
 use crate::package::Package;
+
+/// The resource of the operation and of the schedule. A group without a dot cannot be that of a custom resource.
+pub const RESOURCE: &str = "maintenances.barque";
+
+/// The key of the present operation, or else of the last one. The object has the [`Operation`] as its `spec`.
+pub fn operation_key() -> Key {
+    Key::new(RESOURCE, "", "operation")
+}
 
 /// A round of reboots, or an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

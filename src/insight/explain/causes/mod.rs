@@ -44,6 +44,7 @@ mod ingress;
 mod job;
 mod job_hosts;
 mod limit_range;
+mod maintenance;
 mod missing_pods;
 mod moves;
 mod neighbors;

@@ -14,7 +14,7 @@ use state::{Stored, Term};
 
 use super::diagnosis::{Diagnosis, PATIENCE_SECONDS};
 use super::fields::{has_resource, is_controlled_by, is_evicted_by_drain, is_moving_in_drain, node_name};
-use super::{candidates, node_conditions, shutdown};
+use super::{candidates, maintenance, node_conditions, shutdown};
 use crate::backups;
 use crate::finding::{Cause, Finding, ObjectRef};
 use crate::inspector::{Inspector, Lookup};
@@ -24,13 +24,19 @@ const UNREACHABLE_TAINT: &str = "node.kubernetes.io/unreachable";
 
 /// Finds everything that is wrong with a node.
 pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosis<'a> {
-    if let Some(finding) = failure(view, &stored.key.name) {
-        return finding.into();
+    let turn = maintenance::turn(view, stored);
+    if let Some(failure) = failure(view, &stored.key.name) {
+        let mut findings = vec![failure];
+        findings.extend(turn);
+        return findings.into();
     }
     let mut findings = node_conditions::diagnose(view, stored);
     findings.extend(without_network(view, stored));
     findings.extend(unenforced_policies(view, stored));
-    if summaries::of::<Node>(stored).is_cordoned() {
+    if let Some(turn) = turn {
+        // The operation lifts its own cordon, so the advice to uncordon the node would be wrong.
+        findings.push(turn);
+    } else if summaries::of::<Node>(stored).is_cordoned() {
         findings.push(cordoned(view, stored));
     }
     findings.into()

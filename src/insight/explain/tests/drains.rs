@@ -1,9 +1,11 @@
 //! The remedy at each stage of a drain.
 
+use maintenance_model::record::operation_key;
+use objects::{Kind, Object};
 use placement::InsufficientResource;
 use placement::verdict::Obstacle;
 use rollout_model::{Failure, Move};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::staging::ago;
 use super::world::World;
@@ -189,6 +191,31 @@ fn drained_node_is_told_the_next_steps() {
     assert!(first(&world, "node/a").remedy.contains("barque rebalance"));
     let occupied = world.pod("p", "").owned("Pod p", "ReplicaSet r");
     assert!(first(&occupied, "node/a").remedy.contains("`barque drain a`"));
+}
+
+/// The cordoned node `a` at a step of a round of reboots.
+fn rebooting(step: &str, halt: &Value) -> World {
+    let time = ago(60);
+    let operation = json!({
+        "id": "o", "cluster": "c", "kind": "reboot", "startedAt": time, "since": time, "phase": "roll", "halt": halt,
+        "machines": [{"node": "a", "step": step}],
+    });
+    let kind = Kind::undeclared("barque", "v1", "Maintenance", "maintenances", false);
+    let record = Object::new(&kind, &json!({"metadata": {"name": "operation"}, "spec": operation})).unwrap();
+    World::new().with("Node a", "spec: {unschedulable: true}").with_record(operation_key(), record)
+}
+
+#[test]
+fn node_of_a_rolling_reboot_names_the_operation_instead_of_its_cordon() {
+    let halted = rebooting("draining", &json!({"reason": "Budget secret/db allows no eviction."}));
+    for object in ["node/a", ""] {
+        assert_eq!(halted.problem(object, "A rolling reboot has halted"), "barque maintenance status");
+    }
+    assert!(!format!("{:?}", halted.why("node/a")).contains("secret/db"));
+
+    let findings = rebooting("draining", &Value::Null).why("node/a").findings;
+    assert_eq!(findings.iter().map(|finding| finding.cause).collect::<Vec<_>>(), [Cause::Maintenance]);
+    assert_eq!(first(&rebooting("queued", &Value::Null), "node/a").cause, Cause::Cordoned);
 }
 
 #[test]
