@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// For how long an upgrade that was taken back is reported, unless another operation follows it.
-const RETURN_SHOWN_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(12);
+/// For how long the end of an operation is reported, unless another operation follows it.
+const END_SHOWN_FOR: jiff::SignedDuration = jiff::SignedDuration::from_hours(12);
 
 /// The rolling reboots and upgrades of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub enum OperationState {
     Halted,
     /// An upgrade has failed, and every machine runs its previous release.
     Returned,
+    /// The schedule has started it, and it has rebooted at least one machine and succeeded.
+    Rebooted,
     /// It has succeeded or was cancelled, or its state is unknown to this release.
     #[default]
     #[serde(other)]
@@ -75,9 +77,8 @@ impl OperationFacts {
         matches!(self.state, OperationState::Running | OperationState::Returning)
     }
 
-    /// Whether it is an upgrade that was taken back lately.
-    pub fn has_returned_lately(&self, now: Timestamp) -> bool {
-        let is_recent = self.ended_at.is_some_and(|ended_at| now.duration_since(ended_at) < RETURN_SHOWN_FOR);
-        self.state == OperationState::Returned && is_recent
+    /// Whether it has ended so lately that this is still reported.
+    pub fn has_ended_lately(&self, now: Timestamp) -> bool {
+        self.ended_at.is_some_and(|ended_at| now.duration_since(ended_at) < END_SHOWN_FOR)
     }
 }

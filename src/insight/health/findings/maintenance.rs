@@ -1,6 +1,6 @@
 //! Findings about rolling reboots and upgrades, and which other findings are only their planned stops.
 
-use explain::text::{names, printable};
+use explain::text::{counted, names, printable};
 
 use crate::finding::Finding;
 use crate::finding::Severity::{Info, Warning};
@@ -52,12 +52,17 @@ fn of_operation(seen: &Observation, operation: &OperationFacts) -> Option<Findin
             join(&format!("The {title} has halted."), &reason),
             join(&next, "`barque maintenance status` shows each machine's step."),
         ),
-        OperationState::Returned if operation.has_returned_lately(seen.now) => Warning.finding(
+        OperationState::Returned if operation.has_ended_lately(seen.now) => Warning.finding(
             "upgrade-returned",
             join(&format!("The {title} has failed, and was taken back."), &reason),
             "Every machine runs its previous release. `barque maintenance status` shows the log of the failure.",
         ),
-        OperationState::Returned | OperationState::Ended => return None,
+        OperationState::Rebooted if operation.has_ended_lately(seen.now) => Info.finding(
+            "scheduled-reboots-done",
+            join(&format!("The schedule has rebooted {}.", counted(operation.finished, "machine")), &next),
+            "`barque maintenance status` lists them.",
+        ),
+        OperationState::Returned | OperationState::Rebooted | OperationState::Ended => return None,
     };
     // The failure of the next operation is another problem, and is notified again.
     Some(finding.about(printable(&operation.id)))
@@ -109,6 +114,7 @@ mod tests {
             ("returning", "maintenance-running", "is being taken back. m2: barque-master has"),
             ("halted", "maintenance-halted", "exited. Run `barque maintenance resume`."),
             ("returned", "upgrade-returned", "to 0.6.0 has failed, and was taken back. m2: barque-master has"),
+            ("rebooted", "scheduled-reboots-done", "The schedule has rebooted 2 machines."),
         ] {
             let found = findings(json!({"operation": operation(state)}));
             let [finding] = found.as_slice() else { panic!("{state}: {found:?}") };

@@ -103,7 +103,7 @@ impl Message<'_> {
     /// The numbers of entries, as in `1 critical, 2 resolved`.
     fn summary(&self) -> String {
         let mut parts = Vec::new();
-        for wanted in ["critical", "warning", "resolved"] {
+        for wanted in ["critical", "warning", "info", "resolved"] {
             match self.entries.iter().filter(|entry| class(entry) == wanted).count() {
                 0 => {}
                 count if count > 1 && wanted == "warning" => parts.push(format!("{count} warnings")),

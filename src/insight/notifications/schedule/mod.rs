@@ -17,7 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub use self::entry::{Entry, Event};
-use self::problem::{Problem, ROLLED_BACK, SENT_AT_ONCE, has_lasted};
+use self::problem::{NOTICE, Problem, ROLLED_BACK, SENT_AT_ONCE, has_lasted, is_sent};
 
 /// For how long after its end a finding that comes back is a relapse.
 const RELAPSE_WITHIN: SignedDuration = SignedDuration::from_mins(30);
@@ -36,8 +36,8 @@ const PAUSE_MAX: SignedDuration = SignedDuration::from_hours(1);
 const PROBLEMS_MAX: usize = 500;
 const WARNINGS_MAX: usize = 400;
 
-/// This finding describes a choice and not a fault, so nobody is reminded of it.
-const SINGLE_MASTER: &str = "single-master";
+/// These findings describe no fault, so nobody is reminded of them.
+const NOT_REPEATED: [&str; 2] = ["single-master", NOTICE];
 
 /// The result of one look at the cluster.
 #[derive(Debug, Default)]
@@ -110,13 +110,14 @@ impl Ledger {
 
     /// The keys of the problems that the receiver knows of.
     pub fn reported(&self) -> Vec<String> {
-        let delivered = self.problems.iter().filter(|(_, problem)| problem.delivered.is_some());
+        let delivered =
+            self.problems.iter().filter(|(_, problem)| problem.delivered.is_some() && problem.code != NOTICE);
         delivered.map(|(key, _)| key.clone()).collect()
     }
 
     /// When the oldest problem that still exists began.
     pub fn oldest_problem(&self) -> Option<Timestamp> {
-        let present = self.problems.values().filter(|problem| problem.absent_since.is_none());
+        let present = self.problems.values().filter(|problem| problem.absent_since.is_none() && problem.code != NOTICE);
         present.map(|problem| problem.since).min()
     }
 
@@ -126,7 +127,7 @@ impl Ledger {
         self.ended.retain(|_, ended_at| now.duration_since(*ended_at) < RELAPSE_WITHIN);
 
         let mut present = BTreeSet::new();
-        for finding in look.findings.iter().filter(|finding| finding.severity > Severity::Info) {
+        for finding in look.findings.iter().filter(|finding| is_sent(finding)) {
             let key = key(finding.code, &finding.subject);
             if present.insert(key.clone()) {
                 self.note_present(key, finding, now);
@@ -186,7 +187,7 @@ impl Ledger {
                 is_due = true;
                 entries.push(entry);
             }
-            let Some(finding) = findings.get(key).filter(|finding| finding.severity > Severity::Info) else { continue };
+            let Some(finding) = findings.get(key).filter(|finding| is_sent(finding)) else { continue };
             if problem.is_news() {
                 let is_ripe = problem.is_ripe(now);
                 is_due |= is_ripe;
@@ -194,7 +195,8 @@ impl Ledger {
                 if is_ripe || problem.critical_since.is_some() {
                     entries.push(Entry::of(Event::New, finding));
                 }
-            } else if problem.code != SINGLE_MASTER && has_lasted(problem.delivered, JOINS_REMINDER_AFTER, now) {
+            } else if !NOT_REPEATED.contains(&finding.code) && has_lasted(problem.delivered, JOINS_REMINDER_AFTER, now)
+            {
                 is_reminder_due |= has_lasted(problem.delivered, REMINDER_AFTER, now);
                 reminders.push(Entry::of(Event::Reminder, finding));
             }

@@ -21,8 +21,16 @@ const REMEMBERED_CHARS_MAX: usize = 200;
 
 pub const WORKLOAD_DOWN: &str = "workload-down";
 pub const ROLLED_BACK: &str = "workload-rolled-back";
-/// The warnings that report a decision of the cluster, and do not pass by themselves. They are sent at once.
-pub const SENT_AT_ONCE: [&str; 3] = [ROLLED_BACK, "upgrade-returned", "maintenance-halted"];
+/// The findings that report a decision of the cluster, and do not pass by themselves. They are sent at once.
+pub const SENT_AT_ONCE: [&str; 4] = [ROLLED_BACK, "upgrade-returned", "maintenance-halted", NOTICE];
+/// The only finding of severity `info` that is sent: nobody watches scheduled reboots. It gets no reminder, and its end is
+/// not reported.
+pub const NOTICE: &str = "scheduled-reboots-done";
+
+/// Whether a finding is sent, once it has lasted long enough.
+pub fn is_sent(finding: &Finding) -> bool {
+    finding.severity > Severity::Info || finding.code == NOTICE
+}
 
 /// A finding over time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +122,9 @@ impl Problem {
     /// Whether the problem has gone before anybody was told. A warning is forgotten at once, so that the reboots of
     /// several machines in a row do not add up.
     pub fn is_forgotten(&self, now: Timestamp) -> bool {
+        if self.code == NOTICE {
+            return has_lasted(self.absent_since, ENDED_AFTER, now);
+        }
         let patience = if self.critical_since.is_some() { ENDED_AFTER } else { SignedDuration::ZERO };
         self.attempted.is_none() && has_lasted(self.absent_since, patience, now)
     }

@@ -132,7 +132,7 @@ fn list_that_grows_is_sent_again_unless_it_soon_shrinks() {
 
 #[test]
 fn single_master_is_reported_only_once() {
-    let single = finding(Warning, SINGLE_MASTER, "");
+    let single = finding(Warning, "single-master", "");
     assert_eq!(Timeline::default().see(49 * HOUR, &[&single]).messages, ["600: New single-master"]);
 }
 
@@ -228,4 +228,15 @@ fn many_warnings_leave_room_for_a_critical_finding() {
     let mut timeline = Timeline::default();
     assert_eq!(timeline.look(65, &look).messages, ["60: New a"]);
     assert_eq!(timeline.ledger.problems.len(), WARNINGS_MAX + 1);
+}
+
+#[test]
+fn notice_is_sent_once_and_is_no_problem() {
+    let notice = finding(Info, NOTICE, "op1");
+    let mut timeline = Timeline::default();
+    timeline.see(MINUTE, &[&notice]).see(30, &[]).see(25 * HOUR, &[&notice]);
+    assert!(timeline.ledger.reported().is_empty() && timeline.ledger.oldest_problem().is_none());
+    timeline.see(HOUR, &[]);
+    assert_eq!(timeline.messages, ["0: New scheduled-reboots-done op1"]);
+    assert!(timeline.ledger.problems.is_empty());
 }

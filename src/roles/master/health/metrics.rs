@@ -202,7 +202,8 @@ impl Gauges {
         self.one("maintenance_running", "Whether a rolling reboot or upgrade advances or returns", is_running);
         let has_halted = operation.is_some_and(|operation| operation.state == OperationState::Halted);
         self.one("maintenance_halted", "Whether a rolling reboot or upgrade has halted", has_halted);
-        let has_returned = operation.is_some_and(|operation| operation.has_returned_lately(now));
+        let has_returned = operation
+            .is_some_and(|operation| operation.state == OperationState::Returned && operation.has_ended_lately(now));
         self.one(
             "upgrade_returned",
             "Whether the last operation is an upgrade that failed in the last 12 hours",

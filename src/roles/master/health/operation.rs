@@ -25,6 +25,9 @@ fn describe(operation: &Operation) -> OperationFacts {
             api::State::Returning => OperationState::Returning,
             api::State::Halted => OperationState::Halted,
             api::State::Returned => OperationState::Returned,
+            api::State::Succeeded if operation.window_closes.is_some() && !included.is_empty() => {
+                OperationState::Rebooted
+            }
             api::State::Succeeded | api::State::Cancelled => OperationState::Ended,
         },
         reason: status.reason,
