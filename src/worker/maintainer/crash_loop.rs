@@ -4,6 +4,7 @@
 //! removes the trial's unit of that service. It stops nothing: systemd's next restart runs the installed release, which
 //! reports the crash to the leader.
 
+use maintenance_model::orders::Failure;
 use tracing::warn;
 
 use crate::facts::{self, Units};
@@ -16,10 +17,11 @@ pub(crate) const EXIT_UNIT: &str = "barque-maintenance-exit.service";
 const RESTARTS_MAX: u32 = 2;
 
 /// The end of a trial's unit. The work is in a unit of its own, because an agent's restart must not be delayed: it has to
-/// stop the pods whose failover lease has expired.
+/// stop the pods whose failover lease has expired. No exit status prevents a restart: whether the service has to stay down is
+/// for the installed release to say.
 pub(crate) fn hook(installed_program: &str) -> String {
     format!(
-        "\n[Service]\nExecStopPost=-/usr/bin/systemd-run --quiet --no-block --collect --unit={EXIT_UNIT} \
+        "\n[Service]\nRestartPreventExitStatus=\nExecStopPost=-/usr/bin/systemd-run --quiet --no-block --collect --unit={EXIT_UNIT} \
          {installed_program} {EXIT_COMMAND}\n"
     )
 }
@@ -46,12 +48,16 @@ pub(crate) async fn run(system: &dyn System) -> Result<(), String> {
             continue;
         }
         warn!(unit = unit.name, "ending the trial of a service that keeps exiting");
-        let crash = facts::describe_crash(system, unit).await;
-        // Without this file the leader still notices the old release.
-        if let Err(error) = files::write(system, files::CRASH, &crash).await {
-            warn!(error, "failed to record the crash");
-        }
-        trial_units::remove_of(system, &[&unit.name]).await?;
+        end_trial(system, &unit.name, &facts::describe_crash(system, unit).await).await?;
     }
     Ok(())
+}
+
+/// Makes the next start of one service run the installed release, which then reports `cause`.
+pub(crate) async fn end_trial(system: &dyn System, unit: &str, cause: &Failure) -> Result<(), String> {
+    // Without this file the leader still notices the old release.
+    if let Err(error) = files::write(system, files::CRASH, cause).await {
+        warn!(error, "failed to record why the trial has ended");
+    }
+    trial_units::remove_of(system, &[unit]).await
 }

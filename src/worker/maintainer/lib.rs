@@ -16,6 +16,7 @@ mod options;
 mod package_manager;
 mod reboot_required;
 mod stage;
+mod stall;
 mod system;
 mod systemd;
 #[cfg(test)]

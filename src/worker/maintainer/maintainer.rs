@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base::Stopping;
+use base::task::TaskGroup;
 use futures::future::BoxFuture;
 use maintenance_model::orders::{Ask, Report};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::stall::StallWatch;
 use crate::system::{Linux, System};
 use crate::worker::{Question, Worker};
 use crate::{Cluster, Options};
@@ -23,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub struct Maintainer {
     questions: mpsc::Sender<Question>,
     /// Taken by [`Maintainer::run`].
-    worker: Arc<Mutex<Option<Worker>>>,
+    parts: Arc<Mutex<Option<(Worker, StallWatch)>>>,
 }
 
 impl Maintainer {
@@ -34,17 +36,21 @@ impl Maintainer {
 
     pub(crate) fn on(system: Arc<dyn System>, options: Options, cluster: Arc<dyn Cluster>) -> Self {
         let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
+        let watch = StallWatch { system: Arc::clone(&system), role: options.role, cluster: Arc::clone(&cluster) };
         let worker = Worker::new(system, options, cluster, asked);
-        Self { questions, worker: Arc::new(Mutex::new(Some(worker))) }
+        Self { questions, parts: Arc::new(Mutex::new(Some((worker, watch)))) }
     }
 
     /// The task that answers asks and advances orders, until `stopping`. It needs no quorum. Only the first call has work.
     pub fn run(&self, stopping: Stopping) -> BoxFuture<'static, ()> {
-        let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let maintainer = self.clone();
         Box::pin(async move {
-            if let Some(worker) = worker {
-                stopping.unless(Box::pin(worker.run())).await;
-            }
+            let Some((worker, watch)) = parts else { return };
+            // In a task of its own, the watch also notices a worker that blocks its thread.
+            let tasks = TaskGroup::new("maintainer");
+            tasks.spawn("stall watch", watch.run(maintainer));
+            stopping.unless(Box::pin(worker.run())).await;
         })
     }
 

@@ -4,12 +4,13 @@ import time
 
 from harness import webhook
 from harness.fleet import Fleet
-from harness.installation import assert_on_release, runs, service_starts
+from harness.installation import assert_on_release, running_releases, runs, service_starts
 from harness.lab import Lab
 from harness.load import undisturbed
 from harness.machine import Machine
 from harness.manifests import Object
 from harness.operations import Exit, Operations
+from harness.process import until
 from harness.releases import Fault, after
 from harness.site import on_each
 
@@ -128,5 +129,24 @@ def test_exits_at_every_start_after_its_guard_has_ended(lab: Lab) -> None:
     master.run("rm /run/barque-test-crash")
     assert master.name in operation["reason"], operation
     assert_log_has_the_fault(operation)
+    assert_on_release(fleet.nodes, old)
+    fleet.wait_healthy()
+
+
+def test_stops_replicating_after_its_guard_has_ended(lab: Lab) -> None:
+    """The process runs and satisfies its watchdog, but no order reaches it, as in a deadlock of one task."""
+    lab.releases.require_development_build()
+    fleet = lab.fleet()
+    operations = lab.operations(fleet)
+    old = fleet.release()
+    master = await_unguarded_trial(lab, fleet, operations)
+
+    start = time.monotonic()
+    master.network.ip("link", "set", master.port, "nomaster")
+    until("the installed release", lambda: running_releases(master) == {old}, timeout=RETURN_SECONDS_TARGET, every=2)
+    master.network.plug(master.port)
+    operation = operations.await_state("returned")
+    lab.measure("from the stall until all machines are back", time.monotonic() - start, RETURN_SECONDS_TARGET)
+    assert master.name in operation["reason"] and "could not read" in operation["reason"], operation
     assert_on_release(fleet.nodes, old)
     fleet.wait_healthy()

@@ -13,7 +13,8 @@ use crate::Error;
 
 /// Long enough for a daemon to become ready, so that its restart succeeds.
 const EXIT_AFTER: Duration = Duration::from_secs(8);
-/// While this file exists, every played release exits at once. A test can so begin a crash loop after the guard has ended.
+/// While this file exists, every played release exits at once, with the status that the units do not restart after. A test
+/// can so begin a crash loop after the guard has ended.
 const CRASH_FILE: &str = "/run/barque-test-crash";
 const CRASH_FILE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -50,7 +51,7 @@ fn exit_on_request() {
             std::thread::sleep(CRASH_FILE_INTERVAL);
         }
         error!("planted fault: exiting on request");
-        std::process::exit(1);
+        std::process::exit(3);
     });
 }
 

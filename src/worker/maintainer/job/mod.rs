@@ -2,7 +2,7 @@
 
 mod guard;
 mod install;
-mod restart;
+pub(crate) mod restart;
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ pub struct Service {
     pub release: String,
     pub pid: u32,
     /// A hanging process never becomes ready, and ignores SIGTERM.
-    hangs: bool,
+    pub hangs: bool,
     is_restart_queued: bool,
     pub restarts: u32,
 }
@@ -45,6 +45,8 @@ pub struct State {
     /// Replaces the id of the asking process.
     pub process_id: Option<u32>,
     pub order: Option<Order>,
+    /// Whether a read of the order never ends.
+    pub is_cluster_stalled: bool,
     pub package_file: Vec<u8>,
     /// Whether a download never ends.
     pub is_download_stalled: bool,
@@ -243,7 +245,13 @@ impl System for Fake {
 
 impl Cluster for Fake {
     fn order(&self) -> BoxFuture<'_, Result<Option<Order>, String>> {
-        Box::pin(async { Ok(self.state().order.clone()) })
+        Box::pin(async {
+            let is_stalled = self.state().is_cluster_stalled;
+            if is_stalled {
+                std::future::pending::<()>().await;
+            }
+            Ok(self.state().order.clone())
+        })
     }
 
     fn download<'a>(&'a self, _: &'a Package, to: &'a Path) -> BoxFuture<'a, Result<(), String>> {

@@ -3,7 +3,7 @@
 use maintenance_model::orders::Trial;
 use maintenance_model::package::{Format, Package};
 use package_archive::testing::{Sample, sha256};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::fake::{NEW, OLD};
 use super::*;
@@ -257,4 +257,38 @@ async fn crash_loop_after_the_guard_starts_the_installed_release_which_reports_i
 
     machine.run(Task::Try).await.unwrap();
     assert_eq!(machine.run(Task::Confirm).await.unwrap().trial, Some(Trial::Confirmed), "the crash is forgotten");
+}
+
+#[tokio::test(start_paused = true)]
+async fn service_on_trial_that_cannot_read_its_orders_returns_by_itself() {
+    for ignores_sigterm in [false, true] {
+        let mut machine = Machine::confirmed().await;
+        let release = |machine: &Machine| machine.fake.state().services[MASTER].release.clone();
+        // Shorter stalls do not add up.
+        for is_stalled in [true, false, true, false] {
+            machine.fake.state().is_cluster_stalled = is_stalled;
+            sleep(Duration::from_mins(2)).await;
+        }
+        assert_eq!(release(&machine), NEW);
+
+        machine.fake.state().is_cluster_stalled = true;
+        machine.fake.state().services.get_mut(MASTER).unwrap().hangs = ignores_sigterm;
+        sleep(Duration::from_secs(270)).await;
+        assert_eq!(release(&machine), OLD);
+
+        machine.fake.state().is_cluster_stalled = false;
+        let Some(Trial::Crashed(failure)) = machine.ask(None).await.trial else { panic!("no failure is reported") };
+        assert_eq!(failure.message, "barque-master.service could not read from the cluster for 3 minutes");
+        machine.run(Task::Return).await.unwrap();
+        machine.assert_runs(OLD, false);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn installed_release_outlasts_a_lost_quorum() {
+    let mut machine = Machine::confirmed().await;
+    machine.run(Task::Install).await.unwrap();
+    machine.fake.state().is_cluster_stalled = true;
+    sleep(Duration::from_hours(1)).await;
+    assert_eq!(machine.count(RESTART), 2, "only the guard has restarted services");
 }
