@@ -46,7 +46,7 @@ impl Administrator {
                 continue;
             }
             if context.one_in(2) {
-                context.trace(format_args!("ADMINISTRATOR mends {}", machine.name));
+                context.trace(format_args!("ADMINISTRATOR repairs {}", machine.name));
                 machine.power = Power::Off { until: context.now };
             } else {
                 context.trace(format_args!("ADMINISTRATOR removes {}", machine.name));

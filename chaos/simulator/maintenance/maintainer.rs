@@ -25,7 +25,7 @@ pub enum Stop {
     Revert,
 }
 
-/// What the running job waits for.
+/// The condition that the running job waits for.
 #[derive(Debug, Clone)]
 enum Activity {
     Guarding {

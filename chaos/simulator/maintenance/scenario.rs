@@ -25,11 +25,11 @@ pub enum Goal {
     Restart,
 }
 
-/// What is wrong with the new release.
+/// The defect of the new release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
     Exits,
-    /// Its processes exit after some minutes, usually when their guards have ended.
+    /// The release's processes exit after some minutes, usually when their guards have ended.
     ExitsLate,
     Hangs,
     ExitsAsLeader,

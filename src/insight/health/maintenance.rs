@@ -28,7 +28,7 @@ pub struct OperationFacts {
     pub state: OperationState,
     /// Why it has halted, returns or has returned.
     pub reason: Option<String>,
-    /// What the administrator should do next, with the command.
+    /// The administrator's next step, with the command.
     pub next: Option<String>,
     /// When it ended.
     pub ended_at: Option<Timestamp>,

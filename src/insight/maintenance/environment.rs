@@ -9,7 +9,7 @@ use plan_model::Drain;
 use serde_json::Value;
 use state::{Stored, Token};
 
-/// What every master needs to start an operation. The caller sets the deadlines of asks.
+/// The services that every master needs to start an operation. The caller sets the deadlines of asks.
 pub trait Environment: Send + Sync + 'static {
     /// The wall clock.
     fn now(&self) -> Timestamp;
@@ -33,7 +33,7 @@ pub trait Environment: Send + Sync + 'static {
     fn plan_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<Drain, String>>;
 }
 
-/// What only the leader needs.
+/// The services that only the leader needs.
 pub trait LeaderEnvironment: Send + Sync + 'static {
     /// The masters as the leader sees them. One counts as current only if it has answered after this call began.
     fn observe_masters(&self) -> BoxFuture<'_, Result<Masters, String>>;

@@ -112,7 +112,7 @@ pub fn displaced(state: &State, plan: &Drain) -> Vec<Displaced> {
     by_key.into_values().collect()
 }
 
-/// Those of the displaced workloads that still exist, and lack available pods.
+/// Returns the displaced workloads that still exist, and lack available pods.
 pub fn unavailable(state: &State, displaced: &[Displaced]) -> Vec<Displaced> {
     let lacks_pods = |workload: &&Displaced| {
         let found = find(state, &workload.kind, &workload.namespace, &workload.name);

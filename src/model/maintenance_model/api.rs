@@ -76,11 +76,11 @@ pub struct StartOptions {
 pub struct Started {
     /// The id of the new operation; `None` after a dry run or a refusal, and if there is nothing to do.
     pub operation: Option<String>,
-    /// What the operation does, or would do.
+    /// The operation's preview, also after a dry run or a refusal.
     pub preview: Preview,
 }
 
-/// What can be known about an operation before it starts.
+/// The facts about an operation that are known before it starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Preview {
@@ -90,7 +90,7 @@ pub struct Preview {
     pub machines: Vec<MachineStatus>,
     /// The machines that are left out. Each one's `note` says why.
     pub skipped: Vec<MachineStatus>,
-    /// What will be unavailable for a while, whatever the order. These need `allow_downtime`.
+    /// The outages that will happen, whatever the order. These need `allow_downtime`.
     pub outages: Vec<String>,
     /// The emptyDirs whose data a reboot deletes. They need no consent: most are scratch space, and consent to them
     /// would make every reboot and every schedule accept the outages too.
@@ -164,7 +164,7 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationStatus {
-    /// Its id.
+    /// The operation's id.
     pub id: String,
     /// A reboot or an upgrade.
     pub kind: Kind,
@@ -176,15 +176,15 @@ pub struct OperationStatus {
     pub started_at: Timestamp,
     /// When it ended.
     pub ended_at: Option<Timestamp>,
-    /// Its state.
+    /// The operation's state.
     pub state: State,
     /// Why it has halted, returns or has returned.
     pub reason: Option<String>,
-    /// What the administrator should do next, with the command.
+    /// The administrator's next step, with the command.
     pub next: Option<String>,
     /// The last log lines of the unit that has failed.
     pub log: Vec<String>,
-    /// Its machines in their order, followed by the skipped ones.
+    /// The operation's machines in their order, followed by the skipped ones.
     pub machines: Vec<MachineStatus>,
 }
 
@@ -235,11 +235,11 @@ pub struct MachineStatus {
     pub node: Option<String>,
     /// The release that it last ran.
     pub release: String,
-    /// Its step in a word or two, such as `waiting`, `draining`, `on trial`, `done` or `skipped`.
+    /// The machine's step in a word or two, such as `waiting`, `draining`, `on trial`, `done` or `skipped`.
     pub step: String,
     /// When the step began.
     pub since: Option<Timestamp>,
-    /// What it waits for, or why it was skipped.
+    /// The reason why the machine waits, or was skipped.
     pub note: Option<String>,
     /// Whether nothing is left to do for it.
     pub is_finished: bool,

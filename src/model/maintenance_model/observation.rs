@@ -6,7 +6,7 @@ use crate::orders::Report;
 use crate::record::{Displaced, MachineId};
 use crate::stop;
 
-/// What the leader has to observe for the next pass. Its size follows the active machines, not the cluster.
+/// The list of things that the leader observes in the next pass. Its size follows the active machines, not the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Watchlist {
     pub machines: Vec<Watch>,
@@ -83,7 +83,7 @@ impl Answer {
     }
 }
 
-/// What the state says about a node.
+/// The facts about a node in the state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeFacts {
     /// Whether it is Ready, and has announced no restart.
@@ -98,7 +98,7 @@ pub struct NodeFacts {
     pub is_rebooting: bool,
 }
 
-/// What a drain of a node would do.
+/// The expected effects of a node's drain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DrainPlan {
     /// The workloads that suffer.
@@ -112,6 +112,6 @@ pub struct DrainPlan {
 pub struct Member {
     pub name: String,
     pub is_master: bool,
-    /// Its release, as in a [`Report`]; empty if it is not known.
+    /// The member's release, as in a [`Report`]; empty if it is not known.
     pub release: String,
 }

@@ -22,13 +22,13 @@ pub struct OrderId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Order {
-    /// Its id.
+    /// The order's id.
     pub id: OrderId,
-    /// What to do.
+    /// The order's task.
     pub task: Task,
 }
 
-/// What a machine is ordered to do. No task has a command, a path or a URL.
+/// The task of an order. No task has a command, a path or a URL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "kind")]
 pub enum Task {
@@ -71,7 +71,7 @@ pub struct Ask {
     pub begin: Option<OrderId>,
 }
 
-/// What the key `maintenance` of a configuration file allows.
+/// The operations that the key `maintenance` of a configuration file allows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Allowed {
@@ -84,7 +84,7 @@ pub enum Allowed {
     All,
 }
 
-/// What a master or an agent says about its machine. Nodes are not trusted: the leader limits the length of each text.
+/// A master's or an agent's report on its machine. Nodes are not trusted: the leader limits the length of each text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Report {
@@ -121,7 +121,7 @@ pub struct Report {
 pub struct Progress {
     /// The order.
     pub id: OrderId,
-    /// Its state.
+    /// The order's state.
     pub state: OrderState,
 }
 
@@ -131,7 +131,7 @@ pub struct Progress {
 pub enum OrderState {
     /// It is under way.
     Running {
-        /// What it waits for, such as the lock of dpkg.
+        /// The reason why the order waits, such as the lock of dpkg.
         waits_for: Option<String>,
     },
     /// It has succeeded.

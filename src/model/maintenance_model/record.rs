@@ -61,7 +61,7 @@ pub struct Operation {
     pub unknown: BTreeMap<String, Value>,
 }
 
-/// What an operation as a whole is doing.
+/// The stage of an operation as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Phase {
@@ -73,7 +73,7 @@ pub enum Phase {
     Roll,
     /// All machines have passed their trials, and install their packages. There is no way back from here.
     Install,
-    /// What has begun is taken back.
+    /// The steps that have begun are taken back.
     Return,
     Ended,
 }
@@ -83,7 +83,7 @@ pub enum Phase {
 #[serde(rename_all = "camelCase", default)]
 pub struct Halt {
     pub reason: String,
-    /// What to do, with the command.
+    /// The remedy, with the command.
     pub next: String,
     /// The last log lines of the unit that has failed.
     pub log: Vec<String>,
@@ -120,7 +120,7 @@ pub struct Machine {
     /// When the step began, or was last resumed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// What the step waits for.
+    /// The reason why the step waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// Why it is left out. It may still have to undo what has begun.
@@ -152,7 +152,7 @@ pub struct Machine {
     /// Whether it joined the cluster after the operation had started.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_joined: bool,
-    /// Its boot when it was ordered to reboot or to install.
+    /// The machine's boot ID when it was ordered to reboot or to install.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
     /// The workloads that were available before its node was drained, and have to be so again.
@@ -178,22 +178,22 @@ pub struct Displaced {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Step {
-    /// Its package is not staged yet.
+    /// The machine's package is not staged yet.
     Unstaged,
     /// It downloads, unpacks and checks its package.
     Staging,
-    /// Its turn to stop has not come.
+    /// The machine's turn to stop has not come.
     #[default]
     Queued,
     /// It is its turn, and it waits until it may stop.
     Due,
-    /// Its node is cordoned, and pods leave it.
+    /// The machine's node is cordoned, and pods leave it.
     Draining,
     /// It has the order to reboot or to restart.
     Restarting,
     /// It is back, and has to stay healthy for a while.
     Checking,
-    /// Its node is uncordoned. Volumes and workloads have to recover.
+    /// The machine's node is uncordoned. Volumes and workloads have to recover.
     Settling,
     /// The first master on trial has to lead for a while.
     Leading,
@@ -211,7 +211,7 @@ pub enum Step {
     Returning,
     /// It has returned, and has to be healthy again.
     Recovering,
-    /// Its last order is withdrawn, its staged files are removed, and its node is released.
+    /// The machine's last order is withdrawn, its staged files are removed, and its node is released.
     Leaving,
     Done,
     /// It is as it was before the operation, which was taken back.

@@ -54,7 +54,7 @@ pub struct Window {
 /// Checks a new schedule.
 ///
 /// # Errors
-/// What is wrong, with an example.
+/// A message that names the mistake, with an example.
 pub fn validate(schedule: &Schedule, now: Timestamp) -> Result<(), String> {
     let (cron, zone) = parse(schedule)?;
     if !(WINDOW_SECONDS_MIN..=WINDOW_SECONDS_MAX).contains(&schedule.window_seconds) {

@@ -48,7 +48,7 @@ pub fn is_active(machine: &MachineStatus) -> bool {
     !machine.is_finished && (machine.note.is_some() || !IDLE_STEPS.contains(&machine.step.as_str()))
 }
 
-/// What runs on a machine.
+/// The roles of a machine, in words.
 pub fn role(machine: &MachineStatus) -> &'static str {
     match (machine.is_master, &machine.node) {
         (true, Some(_)) => "master+node",

@@ -31,7 +31,7 @@ const WANTED: [Wanted; 3] = [
     Wanted { path: "lib/systemd/system/barque-node.service", name: NODE_UNIT },
 ];
 
-/// What has been found of those files. Unless it is [kept](Self::keep), it removes what it has written.
+/// The files that were found. Unless it is [kept](Self::keep), it removes the files that it has written.
 pub(crate) struct Contents<'a> {
     directory: Option<&'a Path>,
     found: Vec<&'static Wanted>,

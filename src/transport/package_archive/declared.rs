@@ -8,7 +8,7 @@ use crate::error::{Error, excerpt};
 /// The name of the package, in every format.
 const NAME: &str = "barque";
 
-/// What the reader of one format has found, before it is checked against the program.
+/// The declarations that the reader of one format has found, before they are checked against the program.
 pub(crate) struct Declared {
     pub format: Format,
     pub version: String,

@@ -38,11 +38,11 @@ const START_BYTES: usize = 64;
 /// Where a zip file has the name of its first member.
 const ZIP_NAME_OFFSET: usize = 30;
 
-/// What a package says about itself.
+/// A package's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspected {
     pub package: Package,
-    /// What must be installed before it. A tarball declares nothing.
+    /// The packages that must be installed first. A tarball declares nothing.
     pub dependencies: Vec<Dependency>,
     /// The size of its archive of files without compression, which is about the space that its installation takes.
     pub unpacked_bytes: u64,

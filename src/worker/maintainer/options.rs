@@ -37,7 +37,7 @@ impl Role {
     }
 }
 
-/// What the machine's configuration files say.
+/// The settings in the machine's configuration files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The stricter setting of the machine's master and agent.

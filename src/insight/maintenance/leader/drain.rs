@@ -66,9 +66,9 @@ enum Turn {
 /// How far a pod is with leaving. Those that explain a wait best come first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// Its move has failed with this detail, and an eviction would cause an outage that nobody has accepted.
+    /// The pod's move has failed with this detail, and an eviction would cause an outage that nobody has accepted.
     Spared(String),
-    /// Its eviction was refused with this message, and is repeated.
+    /// The pod's eviction was refused with this message, and is repeated.
     Refused(String),
     /// A quota lets its set replace only one pod at a time, and another one is being replaced.
     AwaitsSibling,

@@ -72,7 +72,7 @@ struct Leader {
     began: Instant,
 }
 
-/// What a leader remembers about one operation between passes. The next leader does without it.
+/// A leader's memory of one operation between passes. The next leader does without it.
 #[derive(Default)]
 struct Progress {
     /// The id of the operation.

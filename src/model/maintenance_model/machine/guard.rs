@@ -9,7 +9,7 @@ pub const NODE_LIMIT: Duration = Duration::from_secs(180);
 /// The same with a master, which may also have to lead for a minute.
 pub const MASTER_LIMIT: Duration = Duration::from_secs(240);
 
-/// What the maintainer asks of a running guard. Only the guard decides, so a confirmation cannot race with a revert.
+/// The maintainer's request to a running guard. Only the guard decides, so a confirmation cannot race with a revert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Request {
@@ -19,7 +19,7 @@ pub enum Request {
     Return,
 }
 
-/// What the guard sees.
+/// The guard's observations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Watch {
     /// The time since the guard's start.
@@ -34,7 +34,7 @@ pub struct Watch {
     pub request: Option<Request>,
 }
 
-/// What the guard does next.
+/// The guard's next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// It looks again.

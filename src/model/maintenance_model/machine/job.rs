@@ -13,7 +13,7 @@ use crate::package::Package;
 pub struct Job {
     /// The order that it belongs to.
     pub order: OrderId,
-    /// What it does.
+    /// The job's work.
     pub kind: JobKind,
     /// The staged package.
     pub package: Option<Package>,
@@ -25,7 +25,7 @@ pub struct Job {
     /// Set by a guard when all services are ready with the staged release.
     #[serde(default)]
     pub has_restarted: bool,
-    /// What it waits for.
+    /// The reason why the job waits.
     #[serde(default)]
     pub waits_for: Option<String>,
     /// Set just before the job ends.
@@ -40,7 +40,7 @@ impl Job {
     }
 }
 
-/// What a job does.
+/// The work of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum JobKind {

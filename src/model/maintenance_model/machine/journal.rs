@@ -49,7 +49,7 @@ struct TrialEntry {
     state: Trial,
 }
 
-/// What a machine observes about itself.
+/// A machine's observations of itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
     /// Changes with each boot.
@@ -70,7 +70,7 @@ pub struct Facts {
     pub crash: Option<Failure>,
 }
 
-/// What a machine does after it has saved its journal. It passes the results of `Stage` and `Clean`, and a refused `Reboot`, to
+/// A machine's action after it has saved its journal. It passes the results of `Stage` and `Clean`, and a refused `Reboot`, to
 /// [`Journal::finish`]. Everything else shows in later facts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {

@@ -55,9 +55,9 @@ pub enum Condition {
     Unreachable,
     /// It lacks entries, has lost some, or its disk stalls. The quorum may still depend on its acknowledgements.
     Behind,
-    /// Its data is damaged, and it waits for a repair or is being refilled.
+    /// The master's data is damaged, and it waits for a repair or is being refilled.
     Repairing,
-    /// Its disk is damaged, and it serves from memory because the others cannot do without it.
+    /// The master's disk is damaged, and it serves from memory because the others cannot do without it.
     ServingFromMemory,
 }
 
@@ -67,7 +67,7 @@ pub enum Condition {
 pub struct Volume {
     /// The name of the PersistentVolume.
     pub name: String,
-    /// Its claim, as `NAMESPACE/NAME`.
+    /// The volume's claim, as `NAMESPACE/NAME`.
     pub claim: String,
     /// One for a local volume. Two for a replicated volume, the primary first.
     pub holders: Vec<Holder>,
@@ -123,16 +123,16 @@ impl Stop {
     }
 }
 
-/// What happens to a machine.
+/// The way in which a machine stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// Its master and agent restart. Containers and volumes keep running.
+    /// The machine's master and agent restart. Containers and volumes keep running.
     Restart,
     /// A restart that takes an upgrade back. Only the quorum can delay it, because the release that it removes may be
     /// the cause of any other problem.
     Return,
-    /// Its node is drained, and then the whole machine is down for a while.
+    /// The machine's node is drained, and then the whole machine is down for a while.
     Reboot,
     /// It leaves the cluster for good.
     Leave,
@@ -142,20 +142,20 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Workload {
-    /// Its kind, namespace and name, as plans show them.
+    /// The workload's kind, namespace and name, as plans show them.
     pub name: String,
     pub harm: Harm,
     /// A clause that explains the harm; may be empty.
     pub reason: String,
 }
 
-/// What a drain does to a workload.
+/// The effect of a drain on a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Harm {
-    /// Its pod could move, but the other nodes lack the capacity.
+    /// The workload's pod could move, but the other nodes lack the capacity.
     NoCapacity,
-    /// Its disruption budget refuses the eviction of its pod.
+    /// The workload's disruption budget refuses the eviction of its pod.
     BudgetExhausted,
     /// The eviction of its pod needs a webhook that cannot be called.
     WebhookFails,
@@ -169,6 +169,6 @@ pub enum Harm {
     DownUntilReplaced,
     /// It has no ready pod until the node is back.
     DownUntilBack,
-    /// Its pod with a local volume stops until the node is back, while its other pods serve.
+    /// A pod with a local volume stops until the node is back, while the workload's other pods serve.
     LacksPodUntilBack,
 }

@@ -9,9 +9,9 @@ use super::{Harm, Volume, Workload};
 /// Whether a machine may stop now, and at what price.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// What must pass before the machine stops.
+    /// The obstacles that must end before the machine stops.
     pub obstacles: Vec<Obstacle>,
-    /// What is unavailable during the stop, however long one waits before it.
+    /// The outages during the stop, however long one waits before it.
     pub outages: Vec<Outage>,
     /// The volumes whose data leaves the cluster with the machine. Only [`Leave`](super::Action::Leave) has any.
     pub lost_volumes: Vec<Volume>,
@@ -133,7 +133,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// What is unavailable during a stop. Its text is a sentence that also fits a machine that is skipped because of it.
+/// An outage during a stop. Its text is a sentence that also fits a machine that is skipped because of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outage {
     /// The other voters are no majority without this master.

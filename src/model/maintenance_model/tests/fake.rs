@@ -12,7 +12,7 @@ const RESTART_SECONDS: u64 = 8;
 const BOOT_SECONDS: u64 = 90;
 const GUARD_SECONDS: u64 = 240;
 
-/// What is wrong with a machine, or with the new release on it.
+/// A defect of a machine, or of the new release on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
     Exits,

@@ -80,7 +80,7 @@ impl LeaderEnvironment for Leading {
     }
 }
 
-/// What a master must have done since a certain moment to count as current.
+/// The progress that a master must have made since a certain moment to count as current.
 ///
 /// The status alone would show a master as current for two seconds after its death, and for ten while it catches up.
 #[derive(Debug, Clone, Copy)]

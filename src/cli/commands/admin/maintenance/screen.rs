@@ -88,7 +88,7 @@ fn log(line: &str) {
     write(&format!("{} {}\n", base::clock::now().strftime("%H:%M:%S"), printable(line)));
 }
 
-/// What a terminal shows.
+/// The text on a terminal.
 fn frame(operation: Option<&OperationStatus>, has_outage: bool, now: Timestamp) -> String {
     let table = operation.map(|operation| table::render_within(operation, now, TABLE_LINES_MAX)).unwrap_or_default();
     format!("{table}{}\n{CLOSING_IS_SAFE}\n", if has_outage { OUTAGE } else { "" })

@@ -16,7 +16,7 @@ use super::{follow, preview, table};
 use crate::args::{Output, StartArgs};
 use crate::{Error, output, progress};
 
-/// What an administrator has asked for.
+/// An administrator's request.
 pub enum Work {
     Reboot {
         names: Vec<String>,
