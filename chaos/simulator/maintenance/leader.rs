@@ -271,7 +271,7 @@ fn plant_in_observation(observation: &mut Observation, operation: &Operation, bu
                 observation.agreeing.push(master.name.clone());
             }
         }
-        Some(Bug::MastersRebootTogether | Bug::JournalIsNotSynced) | None => {}
+        Some(Bug::MastersRebootTogether | Bug::JournalIsNotSynced | Bug::StallIsIgnored) | None => {}
     }
 }
 

@@ -8,11 +8,13 @@ use maintenance_model::orders::{AgentCheck, Allowed, Order, OrderId, Report};
 use maintenance_model::package::Format;
 
 use super::Bug;
-use super::machine::{Machine, NEW, Power};
-use super::scenario::{Context, Seconds};
+use super::machine::{Machine, NEVER, NEW, Power};
+use super::scenario::{Context, Defect, Seconds};
 
 /// The time from an agent's start until it has passed its check.
 const AGENT_CHECK: Seconds = 4;
+/// The time from a master's start until [`Defect::DeadlocksLate`] shows.
+const DEADLOCK_AFTER: Seconds = 170;
 
 /// The moment at which the operation stops a machine's services.
 #[derive(Debug, Clone)]
@@ -47,6 +49,8 @@ pub struct Maintainer {
     activity: Option<Activity>,
     request: Option<Request>,
     staging_until: Option<Seconds>,
+    /// When the machine could last read its orders, or was last not on trial.
+    last_read: Seconds,
     /// Whether its next staging or installation fails, as on a full disk.
     pub fails_next_step: bool,
     /// Until when another program holds the lock of the package manager.
@@ -100,6 +104,31 @@ impl Maintainer {
         }
         let action = self.journal.advance(Allowed::All, &self.facts(machine, context.now))?;
         self.perform(action, machine, context)
+    }
+
+    /// Returns a machine on trial that has been unable to read its orders for too long. That is no [`Stop`], because the
+    /// machine has not been serving.
+    pub fn watch_for_stall(&mut self, machine: &mut Machine, has_leader: bool, context: &mut Context) {
+        let now = context.now;
+        if !machine.has_trial_units || (has_leader && machine.executor(now).is_some()) {
+            self.last_read = now;
+        }
+        if !machine.has_trial_units || self.activity.is_some() {
+            return;
+        }
+        if context.scenario.defect() == Some(Defect::DeadlocksLate)
+            && let Some(master) = &mut machine.master
+            && master.ready_at.saturating_add(DEADLOCK_AFTER) <= now
+        {
+            context.trace(format_args!("the master of {} deadlocks", machine.name));
+            master.ready_at = NEVER;
+        }
+        if now - self.last_read >= guard::STALL_LIMIT.as_secs() && context.bug != Some(Bug::StallIsIgnored) {
+            context.trace(format_args!("{} has stalled, and returns", machine.name));
+            machine.has_trial_units = false;
+            machine.start_services(context);
+            machine.crash = Some(failure("a service could not read from the cluster"));
+        }
     }
 
     fn lose_power(&mut self) {

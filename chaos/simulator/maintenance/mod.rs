@@ -2,7 +2,7 @@
 //!
 //! Each seed runs one operation on one to five masters and some nodes. Asks are lost, late or repeated, leaders change,
 //! machines lose power, boot slowly or never, budgets block, steps fail, nodes join, and an administrator cancels, skips and
-//! resumes. A release may exit, hang, fail only as leader or only on nodes, or compute another state. The violations are:
+//! resumes. A release may exit, hang, deadlock, fail only as leader or only on nodes, or compute another state. The violations are:
 //!
 //! - `two-masters-stopped`: the operation has stopped a master, or its guard may do so, while another one is stopped.
 //! - `quorum-lost`: an order stops a master that the quorum needs, or a cluster without other faults loses its quorum.
@@ -48,6 +48,8 @@ pub enum Bug {
     JournalIsNotSynced,
     /// The leader does not look at state digests
     DigestsAreIgnored,
+    /// A service on trial keeps running although it cannot read its orders
+    StallIsIgnored,
 }
 
 /// The name of a broken invariant, with the details.
@@ -101,6 +103,7 @@ mod tests {
                 Bug::StaleCopyCounts => "last-copy-stopped",
                 Bug::JournalIsNotSynced => "order-repeated",
                 Bug::DigestsAreIgnored => "wrong-verdict",
+                Bug::StallIsIgnored => "stuck",
             };
             let mut violations = (0..SEEDS).filter_map(|seed| World::new(seed, Some(*bug), false).run().err());
             assert!(violations.any(|violation| violation.starts_with(expected)), "{bug:?}");

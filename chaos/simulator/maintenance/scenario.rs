@@ -32,6 +32,8 @@ pub enum Defect {
     /// The release's processes exit after some minutes, usually when their guards have ended.
     ExitsLate,
     Hangs,
+    /// The release's masters stop serving some minutes after their start, when their guards have ended.
+    DeadlocksLate,
     ExitsAsLeader,
     /// Only agents on machines without a master exit.
     ExitsOnNodes,
@@ -40,10 +42,11 @@ pub enum Defect {
     DivergesOnTwo,
 }
 
-const DEFECTS: [Defect; 7] = [
+const DEFECTS: [Defect; 8] = [
     Defect::Exits,
     Defect::ExitsLate,
     Defect::Hangs,
+    Defect::DeadlocksLate,
     Defect::ExitsAsLeader,
     Defect::ExitsOnNodes,
     Defect::Diverges,
@@ -80,13 +83,13 @@ impl Scenario {
 
     /// Whether nothing fails but what the operation has to notice.
     pub fn is_calm(&self) -> bool {
-        self.faults_until == 0 && self.defect() != Some(Defect::ExitsLate)
+        self.faults_until == 0 && !matches!(self.defect(), Some(Defect::ExitsLate | Defect::DeadlocksLate))
     }
 
     /// Whether the release has a defect that shows during a trial in this cluster.
     pub fn has_visible_defect(&self) -> bool {
         match self.defect() {
-            None | Some(Defect::ExitsLate) => false,
+            None | Some(Defect::ExitsLate | Defect::DeadlocksLate) => false,
             Some(Defect::Exits | Defect::Hangs | Defect::ExitsAsLeader) => true,
             Some(Defect::ExitsOnNodes) => self.nodes > 0,
             Some(Defect::Diverges) => self.masters > 1,

@@ -63,7 +63,9 @@ impl World {
             let leads = cluster.leader == Some(index);
             cluster.members[index].machine.tick(context, leads);
             let had_quorum = cluster.members[index].is_master() && cluster.has_quorum(context.now);
+            let has_leader = cluster.leader.is_some();
             let Member { machine, maintainer, .. } = &mut cluster.members[index];
+            maintainer.watch_for_stall(machine, has_leader, context);
             if let Some(stop) = maintainer.tick(machine, context) {
                 context.trace(format_args!("{} stops: {stop:?}", machine.name));
                 self.invariants.check_stop(&stop, index, had_quorum, cluster, context.now)?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::task::Ending;
+use maintenance_model::machine::guard::STALL_LIMIT;
 use maintenance_model::orders::{Ask, Failure};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
@@ -18,8 +19,6 @@ use crate::job::restart::TRIAL_STOP_GRACE;
 use crate::system::System;
 use crate::{Cluster, Maintainer, Role, crash_loop, systemd, trial_units};
 
-/// For how long all probes fail before the service returns. The pods of a silent node are evicted after five minutes.
-const STALL_LIMIT: Duration = Duration::from_mins(3);
 /// The pause between two probes, and the deadline of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 

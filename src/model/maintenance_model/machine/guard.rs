@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const NODE_LIMIT: Duration = Duration::from_secs(180);
 /// The same with a master, which may also have to lead for a minute.
 pub const MASTER_LIMIT: Duration = Duration::from_secs(240);
+/// After the guard has ended, how long a service on trial may be unable to read its orders before it returns by itself.
+pub const STALL_LIMIT: Duration = NODE_LIMIT;
 
 /// The maintainer's request to a running guard. Only the guard decides, so a confirmation cannot race with a revert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
