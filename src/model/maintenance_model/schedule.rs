@@ -19,6 +19,7 @@ pub const RETRY: Duration = Duration::from_secs(60);
 const WINDOW_SECONDS_MIN: u64 = 60;
 const WINDOW_SECONDS_MAX: u64 = 7 * 24 * 3600;
 const CRON_BYTES_MAX: usize = 256;
+const SECOND: SignedDuration = SignedDuration::from_secs(1);
 
 /// The stored schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,15 +72,27 @@ pub fn window(schedule: &Schedule, now: Timestamp) -> Option<Window> {
     let (cron, zone) = parse(schedule).ok()?;
     let length = SignedDuration::from_secs(i64::try_from(schedule.window_seconds).ok()?);
     let earliest = now.checked_sub(length).ok()?;
-    let open = cron.last(earliest, now, &zone).max(skipped_openings(&cron, &zone, earliest, now).pop());
+    let mut last = cron.last(earliest, now, &zone);
+    while let Some(repeated) = last.filter(|time| is_repeated(*time, &zone)) {
+        last = cron.last(earliest, repeated.checked_sub(SECOND).ok()?, &zone);
+    }
+    let open = last.max(skipped_openings(&cron, &zone, earliest, now).pop());
     let opens = match open {
         Some(opens) => opens,
         None => {
-            let next = cron.next(now, &zone)?;
+            let mut next = cron.next(now, &zone)?;
+            while is_repeated(next, &zone) {
+                next = cron.next(next, &zone)?;
+            }
             skipped_openings(&cron, &zone, now, next).first().copied().unwrap_or(next)
         }
     };
     Some(Window { opens, closes: opens.checked_add(length).ok()? })
+}
+
+/// Whether clocks show this time for the second time, because they have gone back. It opens no second window.
+fn is_repeated(time: Timestamp, zone: &TimeZone) -> bool {
+    zone.to_ambiguous_timestamp(zone.to_datetime(time)).earlier().is_ok_and(|first| first != time)
 }
 
 /// Returns the moments at which clocks go forward and skip a time of the schedule. Its window opens then instead.
@@ -87,7 +100,7 @@ fn skipped_openings(cron: &Cron, zone: &TimeZone, after: Timestamp, until: Times
     let mut openings = Vec::new();
     for transition in zone.following(after).take_while(|transition| transition.timestamp() <= until) {
         let moment = transition.timestamp();
-        let Ok(just_before) = moment.checked_sub(SignedDuration::from_secs(1)) else { continue };
+        let Ok(just_before) = moment.checked_sub(SECOND) else { continue };
         let former_offset = zone.to_offset(just_before);
         let gap = transition.offset().duration_since(former_offset);
         let next_without_change = cron.next(just_before, &TimeZone::fixed(former_offset));

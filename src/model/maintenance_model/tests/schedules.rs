@@ -56,7 +56,7 @@ fn window_follows_its_time_zone_and_excludes_its_end() {
 }
 
 #[test]
-fn window_whose_time_the_clocks_skip_opens_when_they_go_forward() {
+fn window_opens_once_on_a_day_when_the_clocks_change() {
     // On 2027-03-28 at 01:00 UTC, Berlin's clocks go from 02:00 to 03:00.
     for (cron, now, opens) in [
         ("30 2 * * sun", "2027-03-27T00:00:00Z", "2027-03-28T01:00:00Z"),
@@ -65,7 +65,9 @@ fn window_whose_time_the_clocks_skip_opens_when_they_go_forward() {
         ("30 2 * * sun", "2027-03-28T02:00:00Z", "2027-04-04T00:30:00Z"),
         ("30 3 * * sun", "2027-03-27T00:00:00Z", "2027-03-28T01:30:00Z"),
         ("30 2 * * mon", "2027-03-27T00:00:00Z", "2027-03-29T00:30:00Z"),
-        // In autumn no time is skipped.
+        // On 2027-10-31 at 01:00 UTC, they go back from 03:00 to 02:00.
+        ("30 2 * * sun", "2027-10-31T01:29:00Z", "2027-10-31T00:30:00Z"),
+        ("30 2 * * sun", "2027-10-31T01:31:00Z", "2027-11-07T01:30:00Z"),
         ("0 3 * * sun", "2027-10-30T00:00:00Z", "2027-10-31T02:00:00Z"),
     ] {
         let schedule = schedule_of(cron, Some("Europe/Berlin"), 3600);
