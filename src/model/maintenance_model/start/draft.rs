@@ -122,7 +122,8 @@ impl<'a> Draft<'a> {
     pub fn add_verdict(&mut self, index: usize, verdict: &Verdict) {
         for obstacle in &verdict.obstacles {
             // A failing webhook refuses the pods of every machine.
-            if obstacle.is_about_workloads() && !matches!(obstacle, Obstacle::WebhookFails(_)) {
+            let is_own = obstacle.is_about_workloads() && !matches!(obstacle, Obstacle::WebhookFails(_));
+            if is_own && self.remaining().len() > 1 {
                 let name = self.operation.machines[index].name();
                 self.refuse(format!("{obstacle} To go on without machine {name}, add --skip {name}."));
             } else {

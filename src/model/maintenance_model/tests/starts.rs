@@ -144,6 +144,9 @@ fn workload_that_cannot_leave_is_refused_with_the_name_of_its_machine() {
     let workload = Workload { name: "db".into(), harm: Harm::BudgetExhausted, reason: String::new() };
     node(&mut survey, "n2").harmed.push(workload);
     assert_refused(&start::reboot(&all(), &survey, None, world.origin()), "add --skip n2");
+    let only = RebootRequest { names: vec!["n2".to_owned()], ..RebootRequest::default() };
+    let refusals = start::reboot(&only, &survey, None, world.origin()).preview.refusals;
+    assert!(!refusals.is_empty() && !refusals.concat().contains("--skip"), "{refusals:?}");
 }
 
 #[test]
