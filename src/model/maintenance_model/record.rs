@@ -85,6 +85,8 @@ pub struct Halt {
     pub reason: String,
     /// The remedy, with the command.
     pub next: String,
+    /// The name of the machine that has caused the halt.
+    pub machine: Option<String>,
     /// The last log lines of the unit that has failed.
     pub log: Vec<String>,
     #[serde(flatten)]

@@ -33,10 +33,10 @@ pub(super) fn diagnose<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Diagnosi
     let mut findings = node_conditions::diagnose(view, stored);
     findings.extend(without_network(view, stored));
     findings.extend(unenforced_policies(view, stored));
-    if let Some(turn) = turn {
-        // The operation lifts its own cordon, so the advice to uncordon the node would be wrong.
-        findings.push(turn);
-    } else if summaries::of::<Node>(stored).is_cordoned() {
+    // An operation lifts its own cordon, so the advice to uncordon the node would be wrong.
+    let has_cordon_of_operation = turn.is_some() && maintenance::has_cordoned(stored);
+    findings.extend(turn);
+    if summaries::of::<Node>(stored).is_cordoned() && !has_cordon_of_operation {
         findings.push(cordoned(view, stored));
     }
     findings.into()

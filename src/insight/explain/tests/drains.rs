@@ -207,15 +207,19 @@ fn rebooting(step: &str, halt: &Value) -> World {
 
 #[test]
 fn node_of_a_rolling_reboot_names_the_operation_instead_of_its_cordon() {
-    let halted = rebooting("draining", &json!({"reason": "Budget secret/db allows no eviction."}));
+    let halt = |machine: &str| json!({"reason": "Budget secret/db allows no eviction.", "machine": machine});
+    let halted = rebooting("queued", &halt("a"));
     for object in ["node/a", ""] {
-        assert_eq!(halted.problem(object, "A rolling reboot has halted"), "barque maintenance status");
+        assert_eq!(halted.problem(object, "A rolling reboot has halted at"), "barque maintenance status");
     }
     assert!(!format!("{:?}", halted.why("node/a")).contains("secret/db"));
 
-    let findings = rebooting("draining", &Value::Null).why("node/a").findings;
-    assert_eq!(findings.iter().map(|finding| finding.cause).collect::<Vec<_>>(), [Cause::Maintenance]);
-    assert_eq!(first(&rebooting("queued", &Value::Null), "node/a").cause, Cause::Cordoned);
+    let causes = |world: World| world.why("node/a").findings.iter().map(|finding| finding.cause).collect::<Vec<_>>();
+    assert_eq!(causes(rebooting("queued", &halt("b"))), [Cause::Cordoned]);
+    let draining = rebooting("draining", &Value::Null);
+    let own_cordon = "metadata: {annotations: {barque.io/cordoned-by-maintenance: o}}";
+    assert_eq!(causes(draining.with("Node a", own_cordon)), [Cause::Maintenance]);
+    assert_eq!(causes(draining), [Cause::Cordoned, Cause::Maintenance]);
 }
 
 #[test]

@@ -119,7 +119,8 @@ impl Pass<'_> {
             next.push_str(" `barque maintenance cancel` ends the operation.");
         }
         let reason = format!("Machine {name} {predicate}.");
-        self.operation.halt = Some(Halt { reason, next, log: text::log(log), ..Halt::default() });
+        let machine = Some(name.to_owned());
+        self.operation.halt = Some(Halt { reason, next, machine, log: text::log(log), ..Halt::default() });
     }
 
     /// Takes an upgrade back because of a machine. An operation that has no way back halts.
