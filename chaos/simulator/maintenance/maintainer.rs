@@ -127,7 +127,7 @@ impl Maintainer {
             context.trace(format_args!("{} has stalled, and returns", machine.name));
             machine.has_trial_units = false;
             machine.start_services(context);
-            machine.crash = Some(failure("a service could not read from the cluster"));
+            machine.crash = Some(failure("a service had no contact with the leader"));
         }
     }
 

@@ -10,6 +10,7 @@ use maintenance_model::orders::Order;
 use maintenance_model::record::{MachineId, Operation};
 use maintenance_model::schedule::ScheduleRecord;
 use maintenance_model::start::{self, Start};
+use maintenance_model::{Standing, standing};
 use maintenance_model::{control, schedule, status};
 use objects::Status;
 use state::{Change, Origin, Precondition, State};
@@ -53,6 +54,14 @@ impl Service {
         Box::pin(async move {
             let operation = records::running_operation(&self.fresh().await?, &self.cluster);
             Ok(operation.and_then(|operation| operation.order_of(&machine)))
+        })
+    }
+
+    /// The standing of a machine on trial, from a linearizable read.
+    pub fn standing_of(&self, machine: MachineId) -> BoxFuture<'_, Result<Standing, Status>> {
+        Box::pin(async move {
+            let operation = records::running_operation(&self.fresh().await?, &self.cluster);
+            Ok(standing(operation.as_deref(), &machine))
         })
     }
 

@@ -31,4 +31,4 @@ pub use observation::{Answer, DrainPlan, Member, NodeFacts, Observation, Observe
 pub use record::{Displaced, MachineId, Operation};
 pub use schedule::{ScheduleRecord, Window};
 pub use start::{Origin, Start, Survey, SurveyedNode};
-pub use watchlist::watchlist;
+pub use watchlist::{Standing, standing, watchlist};

@@ -4,7 +4,7 @@ use crate::api::Kind;
 use crate::limits::{BATCH_MAX, RECHECKS_PER_PASS};
 use crate::memory::Memory;
 use crate::observation::{Watch, Watchlist};
-use crate::record::{Machine, Operation, Phase, Step};
+use crate::record::{Machine, MachineId, Operation, Phase, Step};
 
 /// Returns what the next call of [`advance`](crate::advance()) needs.
 pub fn watchlist(operation: &Operation, memory: &Memory) -> Watchlist {
@@ -15,7 +15,7 @@ pub fn watchlist(operation: &Operation, memory: &Memory) -> Watchlist {
     let mut needs_members = operation.kind == Kind::Upgrade && operation.are_all_finished();
 
     // A release may fail after a machine has passed. So masters stay watched, and nodes are watched in turn.
-    if matches!(operation.phase, Phase::Roll | Phase::Return) && operation.has_trials() {
+    if rechecks(operation) {
         let passed = operation.machines.iter().filter(|machine| machine.step == Step::Passed);
         let (masters, mut nodes): (Vec<&Machine>, Vec<&Machine>) = passed.partition(|machine| machine.master.is_some());
         watched.extend(masters);
@@ -31,6 +31,35 @@ pub fn watchlist(operation: &Operation, memory: &Memory) -> Watchlist {
     }
     let machines = watched.into_iter().map(|machine| watch(operation, machine)).collect();
     Watchlist { machines, needs_members: needs_members && operation.halt.is_none() }
+}
+
+/// The leader's interest in a machine on trial.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// The leader asks the machine in each pass.
+    Watched,
+    /// The leader may not ask the machine for a long time.
+    Unwatched,
+    /// No operation will end the machine's trial.
+    Abandoned,
+}
+
+/// Returns the standing of a machine on trial. `operation` is the one that has not ended.
+pub fn standing(operation: Option<&Operation>, id: &MachineId) -> Standing {
+    let Some(operation) = operation else { return Standing::Abandoned };
+    match operation.machines.iter().find(|machine| machine.id() == *id) {
+        Some(machine) if machine.step.is_active() => Standing::Watched,
+        Some(machine) if machine.step == Step::Passed && machine.master.is_some() && rechecks(operation) => {
+            Standing::Watched
+        }
+        Some(machine) if !machine.step.is_final() => Standing::Unwatched,
+        _ => Standing::Abandoned,
+    }
+}
+
+/// Whether the leader still watches the machines that have passed their trials.
+fn rechecks(operation: &Operation) -> bool {
+    matches!(operation.phase, Phase::Roll | Phase::Return) && operation.has_trials()
 }
 
 fn watch(operation: &Operation, machine: &Machine) -> Watch {

@@ -18,10 +18,10 @@ const RESTARTS_MAX: u32 = 2;
 
 /// The end of a trial's unit. The work is in a unit of its own, because an agent's restart must not be delayed: it has to
 /// stop the pods whose failover lease has expired. No exit status prevents a restart: whether the service has to stay down is
-/// for the installed release to say.
+/// for the installed release to say. A start that hangs for longer than any guard waits counts as an exit.
 pub(crate) fn hook(installed_program: &str) -> String {
     format!(
-        "\n[Service]\nRestartPreventExitStatus=\nExecStopPost=-/usr/bin/systemd-run --quiet --no-block --collect --unit={EXIT_UNIT} \
+        "\n[Service]\nRestartPreventExitStatus=\nTimeoutStartSec=300\nExecStopPost=-/usr/bin/systemd-run --quiet --no-block --collect --unit={EXIT_UNIT} \
          {installed_program} {EXIT_COMMAND}\n"
     )
 }

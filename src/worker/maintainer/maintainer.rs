@@ -8,7 +8,7 @@ use base::Stopping;
 use base::task::TaskGroup;
 use futures::future::BoxFuture;
 use maintenance_model::orders::{Ask, Report};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::stall::StallWatch;
@@ -24,6 +24,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Maintainer {
     questions: mpsc::Sender<Question>,
+    /// When an ask from outside was last answered.
+    last_answer: watch::Sender<Instant>,
     /// Taken by [`Maintainer::run`].
     parts: Arc<Mutex<Option<(Worker, StallWatch)>>>,
 }
@@ -36,9 +38,15 @@ impl Maintainer {
 
     pub(crate) fn on(system: Arc<dyn System>, options: Options, cluster: Arc<dyn Cluster>) -> Self {
         let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
-        let watch = StallWatch { system: Arc::clone(&system), role: options.role, cluster: Arc::clone(&cluster) };
+        let (last_answer, answered) = watch::channel(Instant::now());
+        let watch = StallWatch {
+            system: Arc::clone(&system),
+            role: options.role,
+            cluster: Arc::clone(&cluster),
+            last_answer: answered,
+        };
         let worker = Worker::new(system, options, cluster, asked);
-        Self { questions, parts: Arc::new(Mutex::new(Some((worker, watch)))) }
+        Self { questions, last_answer, parts: Arc::new(Mutex::new(Some((worker, watch)))) }
     }
 
     /// The task that answers asks and advances orders, until `stopping`. It needs no quorum. Only the first call has work.
@@ -59,6 +67,12 @@ impl Maintainer {
     /// It waits for as long as that state cannot be read, because an old report could let another machine stop. So the caller
     /// sets a deadline. Dropping the future interrupts no action.
     pub async fn answer(&self, ask: Ask) -> Report {
+        let report = self.ask_worker(ask).await;
+        self.last_answer.send_replace(Instant::now());
+        report
+    }
+
+    pub(crate) async fn ask_worker(&self, ask: Ask) -> Report {
         let asked_at = Instant::now();
         loop {
             let (reply, report) = oneshot::channel();

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use maintenance_model::Standing;
 use maintenance_model::orders::{Allowed, Order};
 use maintenance_model::package::Package;
 
@@ -61,6 +62,12 @@ pub struct Options {
 pub trait Cluster: Send + Sync {
     /// Reads this machine's present order, linearizably.
     fn order(&self) -> BoxFuture<'_, Result<Option<Order>, String>>;
+
+    /// Reads the standing of this machine's trial, linearizably. An agent cannot read the operation, so by default this
+    /// only proves that the order can be read.
+    fn standing(&self) -> BoxFuture<'_, Result<Standing, String>> {
+        Box::pin(async { self.order().await.map(|_| Standing::Unwatched) })
+    }
 
     /// Writes a package to the file `to`, from any master that has it, and at most `package.bytes` of it. The caller sets
     /// the deadline and verifies the digest.

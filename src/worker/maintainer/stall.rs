@@ -1,21 +1,21 @@
 //! Ends the trial of a service that runs, but could no longer carry out a return.
 //!
-//! After its guard has ended, a service returns only when it reads an order. A release whose Raft, client or maintainer is
-//! deadlocked never does, and systemd's watchdog sees nothing while other tasks run. If all masters have that defect, there
-//! is not even a leader. So a service on trial keeps reading its order, and restarts with the installed release if that
-//! keeps failing. It cannot tell a deadlock from a partition or a lost quorum, and returns in those cases too.
+//! After its guard has ended, a service returns only when the leader's ask reaches it and it can read its order. In a release
+//! with a deadlock in Raft, the API server or the leader's loop, that never happens, and systemd's watchdog sees nothing while
+//! other tasks run. So a service on trial probes those steps, and restarts with the installed release if they keep failing.
+//! It cannot tell a deadlock from a partition or a lost quorum, and returns in those cases too.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::task::Ending;
+use maintenance_model::Standing;
 use maintenance_model::machine::guard::STALL_LIMIT;
 use maintenance_model::orders::{Ask, Failure};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::facts::Units;
-use crate::job::restart::TRIAL_STOP_GRACE;
 use crate::system::System;
 use crate::{Cluster, Maintainer, Role, crash_loop, systemd, trial_units};
 
@@ -27,70 +27,69 @@ pub(crate) struct StallWatch {
     pub system: Arc<dyn System>,
     pub role: Role,
     pub cluster: Arc<dyn Cluster>,
+    /// When the maintainer last answered an ask of the leader.
+    pub last_answer: watch::Receiver<Instant>,
 }
 
 impl StallWatch {
     /// Runs for as long as the service is on trial, so usually it returns at once.
     pub async fn run(self, maintainer: Maintainer) {
-        let system = &*self.system;
-        let mut last_success = Instant::now();
-        while trial_units::has(system, self.role.unit()) {
-            if last_success.elapsed() >= STALL_LIMIT {
-                match self.give_up().await {
-                    Ok(()) => return,
-                    Err(error) => warn!(error, "failed to end the trial of a stalled service, retrying"),
-                }
+        let mut last_contact = Instant::now();
+        while trial_units::has(&*self.system, self.role.unit()) {
+            if last_contact.elapsed() >= STALL_LIMIT && self.may_end_trial().await {
+                return self.restart_with_installed_release().await;
             }
             sleep(PROBE_INTERVAL).await;
-            if self.probe(&maintainer).await {
-                last_success = Instant::now();
+            match self.probe(&maintainer).await {
+                Some(Standing::Watched) => last_contact = last_contact.max(*self.last_answer.borrow()),
+                Some(Standing::Unwatched) => last_contact = Instant::now(),
+                // The cluster's level may now be raised beyond that of the installed release.
+                Some(Standing::Abandoned) => return,
+                None => {}
             }
         }
     }
 
-    /// Whether the steps of a return work. They run in a task of their own, because a deadlock may block its thread.
-    async fn probe(&self, maintainer: &Maintainer) -> bool {
-        let (cluster, maintainer) = (Arc::clone(&self.cluster), maintainer.clone());
+    /// Asks the maintainer and the cluster, in a task of its own because a deadlock may block its thread.
+    async fn probe(&self, maintainer: &Maintainer) -> Option<Standing> {
+        let cluster = Arc::clone(&self.cluster);
+        let maintainer = maintainer.clone();
+        let (reply, standing) = oneshot::channel();
         let task = base::task::spawn("trial probe", async move {
-            let steps = async {
-                maintainer.answer(Ask::default()).await;
-                cluster.order().await.map(drop)
-            };
-            timeout(PROBE_INTERVAL, steps).await.map_err(|_| "the order was not read in time".to_owned())?
+            maintainer.ask_worker(Ask::default()).await;
+            // Nobody waits for a late result.
+            let _ = reply.send(cluster.standing().await);
         });
-        matches!(timeout(PROBE_INTERVAL, task.join()).await, Ok(Ending::Finished))
+        let result = timeout(PROBE_INTERVAL, standing).await;
+        task.abort();
+        match result {
+            Ok(Ok(Ok(standing))) => Some(standing),
+            _ => None,
+        }
     }
 
-    /// Restarts this service with the installed release.
-    async fn give_up(&self) -> Result<(), String> {
+    /// Whether this process is the service, unlike one of a local cluster, and no job is about to end the trial.
+    async fn may_end_trial(&self) -> bool {
+        let Ok(units) = Units::read(&*self.system).await else { return false };
+        let own = if self.role == Role::Master { &units.master } else { &units.node };
+        own.main_pid == Some(self.system.process_id()) && !units.job.is_running()
+    }
+
+    /// Only systemd kills a process that does not stop: a master may be writing the only copy of its data.
+    async fn restart_with_installed_release(&self) {
         let system = &*self.system;
         let unit = self.role.unit();
-        let units = Units::read(system).await?;
-        let own = if self.role == Role::Master { &units.master } else { &units.node };
-        if own.main_pid != Some(system.process_id()) {
-            // The trial is that of the machine's service, and this process belongs to a local cluster.
-            return Ok(());
-        }
-        if units.job.is_running() {
-            return Err("a guard, a return or an installation is running".to_owned());
-        }
-
-        let message = format!("{unit} could not read from the cluster for {} minutes", STALL_LIMIT.as_secs() / 60);
+        let message = format!("{unit} had no contact with the leader for {} minutes", STALL_LIMIT.as_secs() / 60);
         warn!(reason = message, "returning to the installed release");
         let cause = Failure { message, log: systemd::log(system, unit).await };
-        crash_loop::end_trial(system, unit, &cause).await?;
-
-        // The stop of the service drops the future that runs this watch, so the rest needs a task of its own.
-        let (system, pid) = (Arc::clone(&self.system), system.process_id());
-        base::task::spawn("end of the trial", async move {
-            if let Err(error) = systemd::queue_restart(&*system, unit).await {
-                warn!(error, "failed to restart the service");
-            }
-            sleep(TRIAL_STOP_GRACE).await;
-            if system.process_id() == pid {
-                system.kill(pid);
-            }
-        });
-        Ok(())
+        loop {
+            let restart = async {
+                crash_loop::end_trial(system, unit, &cause).await?;
+                systemd::queue_restart(system, unit).await
+            };
+            let Err(error) = restart.await else { return };
+            warn!(error, "failed to end the trial of a stalled service, retrying");
+            sleep(PROBE_INTERVAL).await;
+        }
     }
 }

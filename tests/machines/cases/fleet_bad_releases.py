@@ -147,6 +147,6 @@ def test_stops_replicating_after_its_guard_has_ended(lab: Lab) -> None:
     master.network.plug(master.port)
     operation = operations.await_state("returned")
     lab.measure("from the stall until all machines are back", time.monotonic() - start, RETURN_SECONDS_TARGET)
-    assert master.name in operation["reason"] and "could not read" in operation["reason"], operation
+    assert master.name in operation["reason"] and "no contact" in operation["reason"], operation
     assert_on_release(fleet.nodes, old)
     fleet.wait_healthy()

@@ -7,7 +7,7 @@ use super::world::{FIVE, World, assert_has, packages};
 use crate::api::{Change, State, UpgradeRequest};
 use crate::orders::{OrderState, Trial};
 use crate::record::{Phase, Step};
-use crate::{MachineId, Memory};
+use crate::{MachineId, Memory, Standing, standing, watchlist};
 
 fn upgrading(names: &[&str]) -> World {
     let mut world = World::new(names);
@@ -321,4 +321,26 @@ fn release_may_be_taken_back_only_until_its_installation_begins() {
     assert!(world.operation().may_take_back(NEW) && !world.operation().may_take_back(OLD));
     world.run_until(|world| world.operation().phase == Phase::Install);
     assert!(world.operation().is_on_trial() && !world.operation().may_take_back(NEW));
+}
+
+#[test]
+fn machine_is_told_that_it_is_watched_only_while_each_pass_asks_it() {
+    let mut world = upgrading(FIVE);
+    let master = MachineId::Master("m2".to_owned());
+    while !world.operation().has_ended() {
+        let operation = world.operation();
+        let asked = watchlist(operation, &Memory::default()).machines;
+        for machine in &operation.machines {
+            let id = machine.id();
+            match standing(Some(operation), &id) {
+                Standing::Watched => assert!(asked.iter().any(|watch| watch.id == id), "{machine:?}"),
+                Standing::Unwatched => {
+                    assert!(!(id == master && machine.is_on_trial && operation.phase == Phase::Roll))
+                }
+                Standing::Abandoned => assert!(!machine.is_on_trial, "{machine:?}"),
+            }
+        }
+        world.tick();
+    }
+    assert_eq!(standing(None, &master), Standing::Abandoned);
 }

@@ -8,10 +8,10 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use maintenance::Service;
 use maintenance::packages::Packages;
-use maintenance_model::api;
 use maintenance_model::orders::Order;
 use maintenance_model::package::Package;
 use maintenance_model::record::MachineId;
+use maintenance_model::{Standing, api};
 use tokio::io::AsyncWriteExt;
 
 use super::peers::Peers;
@@ -30,6 +30,13 @@ impl maintainer::Cluster for OwnOrders {
         Box::pin(async {
             let order = self.service.order_of(MachineId::Master(self.master.clone())).await;
             order.map_err(|status| status.message)
+        })
+    }
+
+    fn standing(&self) -> BoxFuture<'_, Result<Standing, String>> {
+        Box::pin(async {
+            let standing = self.service.standing_of(MachineId::Master(self.master.clone())).await;
+            standing.map_err(|status| status.message)
         })
     }
 

@@ -2,7 +2,7 @@
 
 mod guard;
 mod install;
-pub(crate) mod restart;
+mod restart;
 
 use std::time::Duration;
 

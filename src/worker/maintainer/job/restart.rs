@@ -14,7 +14,7 @@ use crate::trial_units;
 
 /// How long a process on trial may take to stop. systemd would wait five minutes for a master that ignores SIGTERM.
 /// The installed release gets all that time, because it may be writing the only copy of its data.
-pub(crate) const TRIAL_STOP_GRACE: Duration = Duration::from_secs(30);
+const TRIAL_STOP_GRACE: Duration = Duration::from_secs(30);
 /// How long a service may take to restart. The units set no limit.
 const RESTART_DEADLINE: Duration = Duration::from_secs(180);
 

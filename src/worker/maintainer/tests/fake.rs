@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::{fs, io};
 
 use futures::future::BoxFuture;
+use maintenance_model::Standing;
 use maintenance_model::orders::Order;
 use maintenance_model::package::Package;
 use tempfile::TempDir;
@@ -27,7 +28,7 @@ pub struct Service {
     pub release: String,
     pub pid: u32,
     /// A hanging process never becomes ready, and ignores SIGTERM.
-    pub hangs: bool,
+    hangs: bool,
     is_restart_queued: bool,
     pub restarts: u32,
 }
@@ -47,6 +48,8 @@ pub struct State {
     pub order: Option<Order>,
     /// Whether a read of the order never ends.
     pub is_cluster_stalled: bool,
+    /// The standing of the machine's trial; by default it is unwatched.
+    pub standing: Option<Standing>,
     pub package_file: Vec<u8>,
     /// Whether a download never ends.
     pub is_download_stalled: bool,
@@ -252,6 +255,10 @@ impl Cluster for Fake {
             }
             Ok(self.state().order.clone())
         })
+    }
+
+    fn standing(&self) -> BoxFuture<'_, Result<Standing, String>> {
+        Box::pin(async { self.order().await.map(|_| self.state().standing.unwrap_or(Standing::Unwatched)) })
     }
 
     fn download<'a>(&'a self, _: &'a Package, to: &'a Path) -> BoxFuture<'a, Result<(), String>> {

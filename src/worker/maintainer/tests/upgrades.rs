@@ -1,5 +1,6 @@
 //! Staging, trials, returns and installations.
 
+use maintenance_model::Standing;
 use maintenance_model::orders::Trial;
 use maintenance_model::package::{Format, Package};
 use package_archive::testing::{Sample, sha256};
@@ -37,6 +38,19 @@ impl Machine {
         assert_eq!(machine.run(Task::Try).await.unwrap().trial, Some(Trial::Guarded));
         assert_eq!(machine.run(Task::Confirm).await.unwrap().trial, Some(Trial::Confirmed));
         machine
+    }
+
+    /// Whether a condition becomes true within some time, in which nobody asks the machine.
+    async fn within(&self, limit: Duration, condition: impl Fn(&Self) -> bool) -> bool {
+        let start = Instant::now();
+        while !condition(self) && start.elapsed() < limit {
+            sleep(Duration::from_secs(1)).await;
+        }
+        condition(self)
+    }
+
+    async fn master_returns_within(&self, minutes: u64) -> bool {
+        self.within(Duration::from_mins(minutes), |machine| machine.fake.state().services[MASTER].release == OLD).await
     }
 
     fn assert_runs(&self, release: &str, is_on_trial: bool) {
@@ -216,8 +230,7 @@ async fn opt_out_drops_a_running_staging_and_its_files() {
     let mut machine = Machine::master_and_node();
     machine.fake.state().is_download_stalled = true;
     machine.begin(machine.upload(Format::Deb)).await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(machine.has_staged_files());
+    assert!(machine.within(Duration::from_secs(60), Machine::has_staged_files).await);
     machine.fake.state().has_opted_out = true;
     assert!(machine.outcome().await.unwrap_err().contains("allows no uploaded programs"));
     assert!(!machine.has_staged_files());
@@ -261,34 +274,47 @@ async fn crash_loop_after_the_guard_starts_the_installed_release_which_reports_i
 
 #[tokio::test(start_paused = true)]
 async fn service_on_trial_that_cannot_read_its_orders_returns_by_itself() {
-    for ignores_sigterm in [false, true] {
-        let mut machine = Machine::confirmed().await;
-        let release = |machine: &Machine| machine.fake.state().services[MASTER].release.clone();
-        // Shorter stalls do not add up.
-        for is_stalled in [true, false, true, false] {
-            machine.fake.state().is_cluster_stalled = is_stalled;
-            sleep(Duration::from_mins(2)).await;
-        }
-        assert_eq!(release(&machine), NEW);
-
-        machine.fake.state().is_cluster_stalled = true;
-        machine.fake.state().services.get_mut(MASTER).unwrap().hangs = ignores_sigterm;
-        sleep(Duration::from_secs(270)).await;
-        assert_eq!(release(&machine), OLD);
-
-        machine.fake.state().is_cluster_stalled = false;
-        let Some(Trial::Crashed(failure)) = machine.ask(None).await.trial else { panic!("no failure is reported") };
-        assert_eq!(failure.message, "barque-master.service could not read from the cluster for 3 minutes");
-        machine.run(Task::Return).await.unwrap();
-        machine.assert_runs(OLD, false);
+    let mut machine = Machine::confirmed().await;
+    for is_stalled in [true, false, true, false] {
+        machine.fake.state().is_cluster_stalled = is_stalled;
+        assert!(!machine.master_returns_within(2).await, "shorter stalls do not add up");
     }
+    machine.fake.state().is_cluster_stalled = true;
+    assert!(machine.master_returns_within(4).await);
+
+    machine.fake.state().is_cluster_stalled = false;
+    let Some(Trial::Crashed(failure)) = machine.ask(None).await.trial else { panic!("no failure is reported") };
+    assert_eq!(failure.message, "barque-master.service had no contact with the leader for 3 minutes");
+    machine.run(Task::Return).await.unwrap();
+    machine.assert_runs(OLD, false);
 }
 
 #[tokio::test(start_paused = true)]
-async fn installed_release_outlasts_a_lost_quorum() {
+async fn master_on_trial_returns_if_the_asks_of_the_leader_stop_even_after_a_failed_reload() {
     let mut machine = Machine::confirmed().await;
-    machine.run(Task::Install).await.unwrap();
-    machine.fake.state().is_cluster_stalled = true;
-    sleep(Duration::from_hours(1)).await;
-    assert_eq!(machine.count(RESTART), 2, "only the guard has restarted services");
+    machine.fake.state().standing = Some(Standing::Watched);
+    for _ in 0..3 {
+        assert!(!machine.master_returns_within(2).await);
+        machine.ask(None).await;
+    }
+    machine.set_result("daemon-reload", 1, "timed out");
+    assert!(!machine.master_returns_within(5).await);
+    machine.fake.state().results.clear();
+    assert!(machine.master_returns_within(1).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn installed_release_and_abandoned_trial_outlast_a_lost_quorum() {
+    for is_installed in [true, false] {
+        let mut machine = Machine::confirmed().await;
+        if is_installed {
+            machine.run(Task::Install).await.unwrap();
+        } else {
+            machine.fake.state().standing = Some(Standing::Abandoned);
+        }
+        assert!(!machine.master_returns_within(1).await);
+        machine.fake.state().is_cluster_stalled = true;
+        assert!(!machine.master_returns_within(10).await);
+        assert_eq!(machine.count(RESTART), 2, "only the guard has restarted services");
+    }
 }
