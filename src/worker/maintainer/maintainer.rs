@@ -43,6 +43,7 @@ impl Maintainer {
             system: Arc::clone(&system),
             role: options.role,
             cluster: Arc::clone(&cluster),
+            questions: questions.clone(),
             last_answer: answered,
         };
         let worker = Worker::new(system, options, cluster, asked);
@@ -52,12 +53,11 @@ impl Maintainer {
     /// The task that answers asks and advances orders, until `stopping`. It needs no quorum. Only the first call has work.
     pub fn run(&self, stopping: Stopping) -> BoxFuture<'static, ()> {
         let parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let maintainer = self.clone();
         Box::pin(async move {
             let Some((worker, watch)) = parts else { return };
             // In a task of its own, the watch also notices a worker that blocks its thread.
             let tasks = TaskGroup::new("maintainer");
-            tasks.spawn("stall watch", watch.run(maintainer));
+            tasks.spawn("stall watch", watch.run());
             stopping.unless(Box::pin(worker.run())).await;
         })
     }
@@ -67,18 +67,13 @@ impl Maintainer {
     /// It waits for as long as that state cannot be read, because an old report could let another machine stop. So the caller
     /// sets a deadline. Dropping the future interrupts no action.
     pub async fn answer(&self, ask: Ask) -> Report {
-        let report = self.ask_worker(ask).await;
-        self.last_answer.send_replace(Instant::now());
-        report
-    }
-
-    pub(crate) async fn ask_worker(&self, ask: Ask) -> Report {
         let asked_at = Instant::now();
         loop {
             let (reply, report) = oneshot::channel();
             // If the worker has ended, the reply is dropped with the question.
             let _ = self.questions.send(Question { begin: ask.begin.clone(), asked_at, reply }).await;
             if let Ok(report) = report.await {
+                self.last_answer.send_replace(Instant::now());
                 return report;
             }
             tokio::time::sleep(RETRY_PAUSE).await;

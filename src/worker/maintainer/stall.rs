@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use maintenance_model::Standing;
 use maintenance_model::machine::guard::STALL_LIMIT;
-use maintenance_model::orders::{Ask, Failure};
-use tokio::sync::{oneshot, watch};
+use maintenance_model::orders::Failure;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::facts::Units;
 use crate::system::System;
-use crate::{Cluster, Maintainer, Role, crash_loop, systemd, trial_units};
+use crate::worker::Question;
+use crate::{Cluster, Role, crash_loop, systemd, trial_units};
 
 /// The pause between two probes, and the deadline of each.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
@@ -27,20 +28,22 @@ pub(crate) struct StallWatch {
     pub system: Arc<dyn System>,
     pub role: Role,
     pub cluster: Arc<dyn Cluster>,
+    /// The queue of the maintainer's worker.
+    pub questions: mpsc::Sender<Question>,
     /// When the maintainer last answered an ask of the leader.
     pub last_answer: watch::Receiver<Instant>,
 }
 
 impl StallWatch {
     /// Runs for as long as the service is on trial, so usually it returns at once.
-    pub async fn run(self, maintainer: Maintainer) {
+    pub async fn run(self) {
         let mut last_contact = Instant::now();
         while trial_units::has(&*self.system, self.role.unit()) {
             if last_contact.elapsed() >= STALL_LIMIT && self.may_end_trial().await {
                 return self.restart_with_installed_release().await;
             }
             sleep(PROBE_INTERVAL).await;
-            match self.probe(&maintainer).await {
+            match self.probe().await {
                 Some(Standing::Watched) => last_contact = last_contact.max(*self.last_answer.borrow()),
                 Some(Standing::Unwatched) => last_contact = Instant::now(),
                 // The cluster's level may now be raised beyond that of the installed release.
@@ -50,22 +53,24 @@ impl StallWatch {
         }
     }
 
-    /// Asks the maintainer and the cluster, in a task of its own because a deadlock may block its thread.
-    async fn probe(&self, maintainer: &Maintainer) -> Option<Standing> {
+    /// Asks the worker and the cluster, in a task of its own because a deadlock may block its thread.
+    async fn probe(&self) -> Option<Standing> {
         let cluster = Arc::clone(&self.cluster);
-        let maintainer = maintainer.clone();
-        let (reply, standing) = oneshot::channel();
+        let questions = self.questions.clone();
+        let steps = async move {
+            let (reply, report) = oneshot::channel();
+            questions.send(Question { begin: None, asked_at: Instant::now(), reply }).await.ok()?;
+            report.await.ok()?;
+            cluster.standing().await.ok()
+        };
+        let (done, standing) = oneshot::channel();
         let task = base::task::spawn("trial probe", async move {
-            maintainer.ask_worker(Ask::default()).await;
             // Nobody waits for a late result.
-            let _ = reply.send(cluster.standing().await);
+            let _ = done.send(steps.await);
         });
         let result = timeout(PROBE_INTERVAL, standing).await;
         task.abort();
-        match result {
-            Ok(Ok(Ok(standing))) => Some(standing),
-            _ => None,
-        }
+        result.ok()?.ok()?
     }
 
     /// Whether this process is the service, unlike one of a local cluster, and no job is about to end the trial.

@@ -201,7 +201,8 @@ fn rebooting(step: &str, halt: &Value) -> World {
         "machines": [{"node": "a", "step": step}],
     });
     let kind = Kind::undeclared("barque", "v1", "Maintenance", "maintenances", false);
-    let record = Object::new(&kind, &json!({"metadata": {"name": "operation"}, "spec": operation})).unwrap();
+    let record =
+        Object::new(&kind, &json!({"metadata": {"name": "operation", "uid": "u"}, "spec": operation})).unwrap();
     World::new().with("Node a", "spec: {unschedulable: true}").with_record(operation_key(), record)
 }
 
