@@ -4,7 +4,12 @@ import time
 
 from harness import webhook
 from harness.fleet import Fleet
-from harness.installation import assert_on_release, running_releases, runs, service_starts
+from harness.installation import (
+    assert_on_release,
+    running_releases,
+    runs,
+    service_starts,
+)
 from harness.lab import Lab
 from harness.load import undisturbed
 from harness.machine import Machine

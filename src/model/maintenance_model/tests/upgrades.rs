@@ -325,7 +325,8 @@ fn release_may_be_taken_back_only_until_its_installation_begins() {
 
 #[test]
 fn machine_is_told_that_it_is_watched_only_while_each_pass_asks_it() {
-    let mut world = upgrading(FIVE);
+    // One pass rechecks fewer nodes than these.
+    let mut world = upgrading(&["m1", "m2", "m3", "n1", "n2", "n3", "n4", "n5", "n6"]);
     let master = MachineId::Master("m2".to_owned());
     while !world.operation().has_ended() {
         let operation = world.operation();
