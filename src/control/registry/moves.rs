@@ -50,7 +50,7 @@ pub fn is_surge(state: &State, pod: &Stored) -> bool {
 }
 
 fn mentions(object: &Stored, text: &str) -> bool {
-    std::str::from_utf8(object.object.bytes()).is_ok_and(|json| json.contains(text))
+    std::str::from_utf8(&object.object.bytes()).is_ok_and(|json| json.contains(text))
 }
 
 fn annotation(pod: &Stored, key: &str) -> Option<String> {
