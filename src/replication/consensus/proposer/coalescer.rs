@@ -5,17 +5,19 @@
 //! joins, membership changes and the naming of custom kinds are serialized.
 //!
 //! Before it cuts an entry, the coalescer yields to requests that are about to submit writes. On busy cores that gives
-//! a third fewer entries and a tenth less work per write.
+//! a third fewer entries and a tenth less work per write. Writes of agents, which nobody waits for interactively, gather
+//! for longer while there are many.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::errors::ClientWriteError;
 use state::{Command, Origin, Transaction};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::counters::Counters;
 use crate::network::append_stream::DEPTH_MAX;
@@ -33,6 +35,12 @@ const YIELDS: usize = 2;
 const ENTRIES_PER_ROUND_TRIP: u32 = 10;
 /// Classes of origins (leader, node, client): a flood of one does not delay the others.
 const CLASSES: usize = 3;
+/// The class of agents.
+const AGENTS: usize = 1;
+/// While several writers are active, an entry with only the writes of agents follows the last entry after this time.
+const AGENT_INTERVAL: Duration = Duration::from_millis(10);
+/// So many writes of agents are worth an entry at once.
+const AGENT_BATCH: usize = 64;
 
 /// A transaction that waits, and the channel for its outcome.
 pub struct Pending {
@@ -131,8 +139,15 @@ impl Coalescer {
         let mut in_flight = FuturesUnordered::new();
         // A single writer has nobody to wait for, and each yield polls the sockets.
         let mut has_many_writers = false;
+        let mut last_entry_at = Instant::now();
+        let interval =
+            std::env::var("BQ_PACE").map_or(AGENT_INTERVAL, |ms| Duration::from_millis(ms.parse().unwrap_or(0))); // EXPERIMENT
         loop {
             if has_many_writers {
+                // Entries in flight would not be answered meanwhile.
+                if in_flight.is_empty() && !interval.is_zero() {
+                    self.gather_agents(last_entry_at + interval).await;
+                }
                 self.gather().await;
             }
             let (batch, open) = {
@@ -143,6 +158,7 @@ impl Coalescer {
                 has_many_writers = batch.len() > 1;
                 counters.proposals.fetch_add(batch.len() as u64, Ordering::Relaxed);
                 let now = Instant::now();
+                last_entry_at = now;
                 in_flight.push(propose(&raft, batch, time.next(now, log_time::wall())).await);
                 let next_at = peers.quorum_distance().map(|distance| now + distance / ENTRIES_PER_ROUND_TRIP);
                 while !in_flight.is_empty() {
@@ -174,6 +190,16 @@ impl Coalescer {
                 return;
             }
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Lets a few writes of agents wait for more, at most until `deadline`. Any other write ends the wait. Each pod that
+    /// starts causes a status and several Events, and their entries would take half of the masters' CPU time.
+    async fn gather_agents(&self, deadline: Instant) {
+        while self.lock().has_only_few_agent_writes() {
+            if timeout_at(deadline, self.wake.notified()).await.is_err() {
+                return;
+            }
         }
     }
 
@@ -238,6 +264,12 @@ impl Queues {
         Ok(())
     }
 
+    fn has_only_few_agent_writes(&self) -> bool {
+        let all: usize = self.classes.iter().map(|class| class.waiting.len()).sum();
+        let agents = &self.classes[AGENTS];
+        agents.waiting.len() == all && (1..AGENT_BATCH).contains(&all) && agents.bytes < ENTRY_BYTES
+    }
+
     /// The next entry: from each class in turn, in each class in order of arrival, up to the size of an entry.
     fn take_batch(&mut self) -> Vec<Pending> {
         let (mut batch, mut bytes, mut empty) = (Vec::new(), 0, 0);
@@ -266,7 +298,7 @@ impl Queues {
 fn class_of(origin: &Origin) -> usize {
     match origin {
         Origin::Leader(_) => 0,
-        Origin::Node(_) => 1,
+        Origin::Node(_) => AGENTS,
         Origin::Client(_) | Origin::Editor { .. } => 2,
     }
 }
@@ -315,6 +347,36 @@ mod tests {
         }
         coalescer.gather().await;
         assert_eq!(ids(&coalescer.lock().take_batch()), [1, 2, 3, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_of_agents_gather_until_the_deadline_a_full_batch_or_another_write() {
+        let agent = || Origin::Node("n".into());
+        let soon = AGENT_INTERVAL / 2;
+        // What follows the write of an agent, as origin, number and weight; and when the entry is made.
+        for (origin, count, weight, expected) in [
+            (agent(), AGENT_BATCH - 2, 0, AGENT_INTERVAL),
+            (agent(), AGENT_BATCH - 1, 0, soon),
+            (agent(), 1, 9_000, soon),
+            (Origin::Client("u".into()), 1, 0, soon),
+            (Origin::Leader(Token(1)), 1, 0, soon),
+        ] {
+            let coalescer = Coalescer::new(WAITING_MAX);
+            let began = Instant::now();
+            drop(coalescer.submit(transaction(agent(), 0, 0)).unwrap());
+            let submitting = async {
+                sleep_until(began + soon).await;
+                for id in 1..=count {
+                    drop(coalescer.submit(transaction(origin.clone(), id as u128, weight)).unwrap());
+                }
+            };
+            let gathering = coalescer.gather_agents(began + AGENT_INTERVAL);
+            let waited = async {
+                gathering.await;
+                began.elapsed()
+            };
+            assert_eq!(tokio::join!(submitting, waited).1, expected, "{count} of {origin:?}");
+        }
     }
 
     #[test]
