@@ -6,12 +6,13 @@ use std::process::Command;
 
 use harness::Cluster;
 use serde_json::{Value, json};
+use testkit::precondition::libfaketime;
 use testkit::until;
 
 use super::{
     RELEASE_0_1_0, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, Release, SHAPE, ask, assert_intact, chain, level, run,
 };
-use crate::deployed::BARQUE;
+use crate::deployed::{BARQUE, Place, Running};
 
 /// Recreated by the cluster itself as time goes by: no promise rests on those that were there.
 const PASSING: [&str; 4] = ["leases.coordination.k8s.io", "endpoints", "endpointslices.discovery.k8s.io", "pods"];
@@ -83,25 +84,58 @@ fn assert_folder_opens(release: Release) -> Cluster {
     cluster
 }
 
-/// Verifies and restores the backup of a release, and asserts that it has its objects. `check` gets the kubeconfig.
-fn assert_backup_is_restored(release: Release, check: impl FnOnce(&Path)) {
+/// A command whose clock starts an hour after the last change of a journal. Without a journal it has the real clock.
+fn soon_after(journal: Option<Journal>, program: &str) -> Command {
+    let mut command = Command::new(program);
+    let Some([.., (_, last_change)]) = journal else { return command };
+    let age = base::clock::now().duration_since(last_change.parse().expect("a time"));
+    command.env("LD_PRELOAD", libfaketime().expect("libfaketime, which `make test` installs"));
+    command.env("FAKETIME", format!("{:+}", 3600 - age.as_secs())).env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    command
+}
+
+/// Runs a restored master for one write, which sets the time of its log.
+fn start_log_soon_after(journal: Option<Journal>, place: &Place) {
+    let mut master = Running::start(soon_after(journal, BARQUE).args(place.arguments()), place.log());
+    until("the first start", || master.log().contains("master is ready"));
+    let mut print = soon_after(journal, BARQUE);
+    let printed =
+        print.args(["kubeconfig", "--servers", &place.api, "--dir"]).arg(&place.dir).output().expect("it runs");
+    assert!(printed.status.success(), "{printed:?}");
+    let kubeconfig = place.dir.with_extension("early-kubeconfig");
+    std::fs::write(&kubeconfig, printed.stdout).expect("a file");
+    run(soon_after(journal, BARQUE).args(["token", "create", "--role", "node", "--kubeconfig"]).arg(&kubeconfig));
+    master.stop();
+}
+
+/// Verifies and restores the backup of a release, and asserts that it has its objects and its journal.
+///
+/// The log of a restored cluster starts at the time of its master's clock, and the journal keeps seven days. So the restore
+/// and the first start happen soon after the backup was made.
+fn assert_backup_is_restored(release: Release, journal: Option<Journal>) {
     let folder = tempfile::tempdir().expect("a folder");
-    let place = crate::deployed::Place::make(folder.path(), "m", "127.0.0.1", None);
+    let place = Place::make(folder.path(), "m", "127.0.0.1", None);
     let [backup, keys] = ["backup", "keys"].map(|extension| release.file(extension));
     run(Command::new(BARQUE).args(["backup", "verify"]).arg(&backup).arg("--keys").arg(&keys));
     // Without a network: a restore probes the addresses in the backup, and other tests may listen there.
     let restore = ["--net", BARQUE, "master", "restore", "--config", place.arguments()[2]];
-    run(Command::new("unshare").args(restore).arg("--backup").arg(&backup).arg("--keys").arg(&keys));
+    run(soon_after(journal, "unshare").args(restore).arg("--backup").arg(&backup).arg("--keys").arg(&keys));
+    if journal.is_some() {
+        start_log_soon_after(journal, &place);
+    }
+
     let _master = place.start_ready();
     let kubeconfig = folder.path().join("kubeconfig");
     place.kubeconfig(&kubeconfig, &[&place.api]);
     assert_has_objects(release, &kubeconfig);
-    check(&kubeconfig);
+    if let Some(journal) = journal {
+        assert_has_order_and_journal(&kubeconfig, journal);
+    }
 }
 
 /// Asserts that a cluster has the custom resource and the journal that a release left, and undeletes from that journal.
 ///
-/// Entries expire by the time of the log, which does not jump when a cluster starts: the age of the files does not matter.
+/// Entries expire by the time of the log, which does not jump when a cluster starts again.
 fn assert_has_order_and_journal(kubeconfig: &Path, journal: Journal) {
     let kubectl = |line: &str| until(line, || crate::deployed::kubectl(kubeconfig, line));
     let barque = |line: &str| ask(Path::new(BARQUE), kubeconfig, line);
@@ -146,7 +180,7 @@ fn release_0_2_0_folder_opens_with_every_object() {
 #[test]
 fn release_0_2_0_backup_is_restored_with_every_object() {
     testkit::require!(testkit::precondition::is_root(), "root");
-    assert_backup_is_restored(RELEASE_0_2_0, |_| ());
+    assert_backup_is_restored(RELEASE_0_2_0, None);
 }
 
 #[test]
@@ -159,7 +193,7 @@ fn release_0_3_0_folder_opens_with_every_object_and_its_journal() {
 #[test]
 fn release_0_3_0_backup_is_restored_with_every_object_and_its_journal() {
     testkit::require!(testkit::precondition::is_root(), "root");
-    assert_backup_is_restored(RELEASE_0_3_0, |kubeconfig| assert_has_order_and_journal(kubeconfig, JOURNAL_0_3_0));
+    assert_backup_is_restored(RELEASE_0_3_0, Some(JOURNAL_0_3_0));
 }
 
 #[test]
@@ -173,5 +207,5 @@ fn release_0_4_0_folder_opens_with_every_object_and_its_journal_and_its_masters_
 #[test]
 fn release_0_4_0_backup_is_restored_with_every_object_and_its_journal() {
     testkit::require!(testkit::precondition::is_root(), "root");
-    assert_backup_is_restored(RELEASE_0_4_0, |kubeconfig| assert_has_order_and_journal(kubeconfig, JOURNAL_0_4_0));
+    assert_backup_is_restored(RELEASE_0_4_0, Some(JOURNAL_0_4_0));
 }
