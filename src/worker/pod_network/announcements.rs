@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use network_model::floating;
 use network_model::floating::Record;
+use network_model::view::changes::Subset;
 use router::announce::{self, Announcer, State};
 use router::rules::Floating;
 use serde::{Deserialize, Serialize};
@@ -121,7 +122,8 @@ async fn follow_records(
     let mut views = context.network.view.subscribe();
     loop {
         if assignments.borrow().is_empty() {
-            let is_used = views.wait_for(|view| view.iter().any(|view| view.services.values().any(|one| one.floating)));
+            let mut floating = Subset::new(|service| service.floating);
+            let is_used = views.wait_for(|view| view.iter().any(|view| !floating.update(view).services.is_empty()));
             if is_used.await.is_err() {
                 return;
             }

@@ -102,7 +102,8 @@ pub async fn way(
     };
     let view = context.network.view().unwrap_or_default();
     let known = view.slices.values().filter(|slice| slice.service == service).map(|slice| slice.endpoints.len()).sum();
-    let view = masters::left_out(view, context.client.endpoints(), &context.network.named_masters.borrow());
+    let masters = masters::addresses(context.client.endpoints(), &context.network.named_masters.borrow());
+    let view = masters::Filter::default().apply(&view, masters);
     let node = &context.node;
     let own = routed.settings.own(node, view.nodes.get(node).and_then(|node| node.zone.clone()));
     let mut ports = view.services.get(service).map(|service| ports(&view, service, &own, query.ipv6));

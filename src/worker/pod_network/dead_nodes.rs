@@ -13,7 +13,8 @@ use client::endpoints::Condition;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use network_model::view::View;
+use network_model::view::changes::Objects;
+use network_model::view::{Node, View};
 use router::rules::pods_of;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
@@ -44,10 +45,12 @@ pub(crate) async fn find(context: Arc<Context>, routed: Arc<Routed>, gone: watch
     let (mut asked, mut dead) = (BTreeSet::<String>::new(), BTreeSet::<String>::new());
     let mut suspected = BTreeMap::<String, Ipv4Addr>::new();
     let mut answered = Instant::now();
+    let mut nodes = View::default().nodes;
     loop {
         let is_due = tokio::select! {
             _ = ticks.tick() => true,
-            Ok(()) = views.changed() => false,
+            // A change of endpoints matters only while no master answers, and can wait for the next tick.
+            true = nodes_changed(&mut views, &nodes) => false,
             Some((node, is_silent)) = questions.next() => {
                 asked.remove(&node);
                 if !is_silent {
@@ -62,6 +65,7 @@ pub(crate) async fn find(context: Arc<Context>, routed: Arc<Routed>, gone: watch
             }
         };
         let view = context.network.view().unwrap_or_default();
+        nodes = Arc::clone(&view.nodes);
         let masters = context.client.endpoints().view().masters;
         if masters.iter().any(|master| master.condition == Condition::Good) {
             answered = Instant::now();
@@ -85,6 +89,11 @@ pub(crate) async fn find(context: Arc<Context>, routed: Arc<Routed>, gone: watch
     }
 }
 
+/// Waits until the view has other nodes than `known`. False if there will be no further view.
+async fn nodes_changed(views: &mut watch::Receiver<Option<View>>, known: &Arc<Objects<Node>>) -> bool {
+    views.wait_for(|view| view.as_ref().is_some_and(|view| !Arc::ptr_eq(&view.nodes, known))).await.is_ok()
+}
+
 /// The other nodes that may be dead, with their routers' addresses: those that are not Ready or have lost the pod
 /// network, those with endpoints if the masters' word is not current, and those found `dead` until they answer.
 fn suspects(view: &View, own: &str, is_current: bool, dead: &BTreeSet<String>) -> BTreeMap<String, Ipv4Addr> {
@@ -94,8 +103,7 @@ fn suspects(view: &View, own: &str, is_current: bool, dead: &BTreeSet<String>) -
     all.retain(|(name, _)| {
         // In a partition all nodes are marked, and to probe them all would cost each node as much as the cluster is large.
         let is_named = view.nodes.get(own).is_some_and(|node| node.probes.names(name));
-        let is_lost =
-            |node: &network_model::view::Node| node.probes.is_cut_off() || is_named && node.probes.fault.is_some();
+        let is_lost = |node: &Node| node.probes.is_cut_off() || is_named && node.probes.fault.is_some();
         let is_healthy = view.nodes.get(name).is_some_and(|node| node.ready && !is_lost(node));
         !is_healthy || serving.contains(name.as_str()) || dead.contains(name)
     });
@@ -118,7 +126,7 @@ async fn ask(permits: Arc<Semaphore>, routed: Arc<Routed>, node: String, router:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use network_model::view::{Node, Slice};
+    use network_model::view::Slice;
     use serde_json::json;
 
     #[test]

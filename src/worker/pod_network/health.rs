@@ -57,10 +57,9 @@ impl Health {
     /// The health of a node by its view of the cluster. `network` says whether it has rules for Services.
     pub fn new(view: &View, node: &str, network: bool, now: Timestamp) -> Self {
         let asked = view.services.values().filter(|service| service.external_local && !service.foreign);
-        let asked: Vec<_> = asked.filter_map(|service| Some((service.health_port?, service))).collect();
-        // Without such Services, which is the rule, nobody looks through all endpoints.
-        let endpoints = if asked.is_empty() { HashMap::new() } else { ready_endpoints(view, node) };
-        let services = asked.into_iter().map(|(port, service)| {
+        let asked = asked.filter_map(|service| Some((service.health_port?, service)));
+        let endpoints = ready_endpoints(view, node);
+        let services = asked.map(|(port, service)| {
             let found = endpoints.get(service.key().as_str()).map_or(0, BTreeSet::len);
             let health =
                 ServiceHealth { namespace: service.namespace.clone(), name: service.name.clone(), endpoints: found };

@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use network_model::view::changes::Subset;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -38,11 +39,12 @@ pub fn serve_health(context: Arc<Context>, stopping: Stopping) -> BoxFuture<'sta
         let (mut views, mut modes) = (context.network.view.subscribe(), context.network.mode.subscribe());
         let health = watch::Sender::new(Health::default());
         let mut open: BTreeMap<u16, Shutdown> = BTreeMap::new();
+        let mut checked = Subset::new(|service| service.health_port.is_some());
         loop {
             let network = matches!(&*modes.borrow_and_update(), Mode::Routed(_)) && !context.network.numbers.is_late();
             let view = views.borrow_and_update().clone().unwrap_or_default();
             let now = base::clock::now();
-            let found = Health::new(&view, &context.node, network, now);
+            let found = Health::new(checked.update(&view), &context.node, network, now);
             let updated = if network { now } else { health.borrow().updated };
             let found = Health { updated, ..found };
             open.retain(|port, end| {

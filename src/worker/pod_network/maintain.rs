@@ -333,7 +333,8 @@ impl Upkeep {
         let _ = tokio::time::timeout(SETTLE_MAX, async { listed.await.is_ok() }).await;
         let mut pause = Backoff::doubling(PAUSE.0, PAUSE.1);
         let (mut checked, mut machine) = (Instant::now(), read_machine().await);
-        let mut restricted = pod_ports::Restricted::default();
+        let mut restricted = pod_ports::Restricted::new();
+        let mut master_endpoints = masters::Filter::default();
         let (in_use, changes) = watch::channel(BTreeSet::new());
         tasks.spawn("ports in use", taken::watch(context.clone(), changes));
         // The last failures in the log, which has each once until it is over.
@@ -373,8 +374,8 @@ impl Upkeep {
             to_loopback.set(&routed, context.agent, &context.client.endpoints().addresses(), &self.stopping);
             planner.set_floating(floating_addresses);
             let began = Instant::now();
-            let reached =
-                masters::left_out(view.clone(), context.client.endpoints(), &named_masters.borrow_and_update());
+            let masters = masters::addresses(context.client.endpoints(), &named_masters.borrow_and_update());
+            let reached = master_endpoints.apply(&view, masters);
             let received = *switch.borrow_and_update();
             let encryption = Box::pin(self.encryption.plan(received, &view)).await;
             let applied = apply(&routed.router, &mut planner, &reached, &own, encryption).await;
@@ -422,7 +423,7 @@ impl Upkeep {
                     checked = Instant::now();
                     machine = read_machine().await;
                     let (mut own, pods) = (self.own(&routed, &view, &machine), self.host_ports(&routed));
-                    restricted = pod_ports::Restricted::default();
+                    restricted.forget_listeners();
                     own.pod_ports = restricted.update(&context, &view).await;
                     in_use.send_replace(taken::find(&view, own, routed.settings.address, &pods, relays.taken()));
                     match routed.router.repair().await {

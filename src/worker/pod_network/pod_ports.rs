@@ -8,6 +8,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use base::blocking;
+use network_model::view::changes::Subset;
 use network_model::view::{Protocol, View};
 use router::rules::PodPort;
 
@@ -20,16 +21,28 @@ type Pods = BTreeMap<String, Vec<String>>;
 type Wanted = BTreeMap<PodPort, Vec<String>>;
 
 /// The last result, which saves reading `/proc` at each change of a Service.
-#[derive(Default)]
 pub(crate) struct Restricted {
+    /// The Services with source ranges.
+    services: Subset,
     wanted: Wanted,
     ports: BTreeSet<PodPort>,
 }
 
 impl Restricted {
+    pub fn new() -> Self {
+        let services = Subset::new(|service| !service.sources.is_empty());
+        Self { services, wanted: Wanted::new(), ports: BTreeSet::new() }
+    }
+
+    /// Makes the next update examine the listeners again.
+    pub fn forget_listeners(&mut self) {
+        self.wanted.clear();
+        self.ports.clear();
+    }
+
     /// The restricted ports. Their listeners are examined again only if ports or containers have changed.
     pub async fn update(&mut self, context: &Context, view: &View) -> BTreeSet<PodPort> {
-        let wanted = wanted(view, &host_network_pods(context));
+        let wanted = wanted(self.services.update(view), &host_network_pods(context));
         if wanted != self.wanted {
             self.wanted.clone_from(&wanted);
             self.ports = blocking(move || without_other_listeners(wanted)).await.unwrap_or_else(|error| {
@@ -52,14 +65,14 @@ fn host_network_pods(context: &Context) -> Pods {
     all
 }
 
-/// The ports of Services with source ranges that have one of these pods as an endpoint at the same port.
+/// The ports of the Services in `view` that have one of these pods as an endpoint at the same port.
 fn wanted(view: &View, pods: &Pods) -> Wanted {
     let mut all = Wanted::new();
     if pods.is_empty() {
         return all;
     }
     for slice in view.slices.values() {
-        let Some(service) = view.services.get(&slice.service).filter(|one| !one.sources.is_empty()) else { continue };
+        let Some(service) = view.services.get(&slice.service) else { continue };
         // A slice that was written by hand can name any pod.
         let is_own = |pod: &&String| pod.split_once('/').is_some_and(|(namespace, _)| namespace == service.namespace);
         let names = slice.endpoints.iter().filter_map(|endpoint| endpoint.pod.as_ref()).filter(is_own);
@@ -137,7 +150,8 @@ mod tests {
             let slices = Arc::new([(service.key(), Arc::new(slice))].into());
             let services = Arc::new([(service.key(), Arc::new(service))].into());
             let view = View { services, slices, ..View::default() };
-            let found = wanted(&view, &["web/here", "other/here"].map(|pod| (pod.to_owned(), Vec::new())).into());
+            let pods = ["web/here", "other/here"].map(|pod| (pod.to_owned(), Vec::new())).into();
+            let found = wanted(Restricted::new().services.update(&view), &pods);
             assert_eq!(Vec::from_iter(found.keys().map(|one| one.port)), expected, "{ranges} {namespace}/{name}");
         }
     }

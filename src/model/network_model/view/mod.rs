@@ -1,5 +1,6 @@
 //! What a node knows of the cluster's network: Services, EndpointSlices and nodes, reduced to what rules and names need.
 
+pub mod changes;
 mod protocol;
 
 pub use protocol::Protocol;

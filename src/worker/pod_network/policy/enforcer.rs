@@ -147,7 +147,8 @@ impl Enforcer {
                 let Ok(message) = messages.try_recv() else { break };
                 self.receive(message);
             }
-            self.sync().await;
+            let site = self.site();
+            self.sync(&site).await;
             if self.error.is_none() {
                 pause.reset();
             }
@@ -158,7 +159,7 @@ impl Enforcer {
                 Ok(()) = snapshots.changed() => {}
                 Ok(()) = admitted.changed() => {}
                 Ok(()) = mode.changed() => {}
-                Ok(()) = view.changed(), if !self.model.policies.is_empty() => {}
+                true = masters_changed(&mut view, &site.masters), if !self.model.policies.is_empty() => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
                 else => return,
             }
@@ -190,7 +191,7 @@ impl Enforcer {
     }
 
     /// Applies the model, and tells waiting pods.
-    async fn sync(&mut self) {
+    async fn sync(&mut self, site: &Site) {
         let (snapshot, gate) = (self.context.snapshot(), &self.context.network.policies);
         let admitted = gate.admitted.borrow().clone();
         let has_sandbox = |uid: &str| {
@@ -206,8 +207,7 @@ impl Enforcer {
         if self.is_unsaved && (changed.policies || (changed.pods && !self.model.policies.is_empty())) {
             self.save().await;
         }
-        let site = self.site();
-        let enforcement = self.resolver.resolve(&self.model, changed, &holders, &site);
+        let enforcement = self.resolver.resolve(&self.model, changed, &holders, site);
         let outcome = if self.is_informed { self.routed.router.enforce(enforcement).await } else { Ok(()) };
         let error = outcome.err().map(|error| format!("failed to apply NetworkPolicies: {error}"));
         if error.is_some() && error != self.error {
@@ -306,6 +306,12 @@ impl Enforcer {
         let problem = self.error.as_ref().or(self.refusal.as_ref()).or(self.model.summary.problem.as_ref()).or(unsaved);
         set(&self.context.network.policies.problem, problem.cloned());
     }
+}
+
+/// Waits until the masters are others than `known`, which is all that policies need of the view. False if there will
+/// be no further view.
+async fn masters_changed(views: &mut watch::Receiver<Option<View>>, known: &[SocketAddr]) -> bool {
+    views.wait_for(|view| view.as_ref().is_some_and(|view| masters(view) != known)).await.is_ok()
 }
 
 /// The addresses and ports of the masters.

@@ -1,6 +1,7 @@
 //! The index of a [`View`] by names and addresses, made once for each change of it.
 
 use hickory_proto::rr::Name;
+use network_model::view::changes::Subset;
 use network_model::view::{Endpoint, Service, Slice, View};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -27,14 +28,17 @@ struct Addresses {
 }
 
 impl Index {
-    /// Indexes `view` for the names below `zone`.
-    pub fn new(view: &View, zone: &Name) -> Self {
-        let mut headless: HashMap<String, Vec<Arc<Slice>>> =
-            view.services.iter().filter(|(_, one)| one.headless).map(|(key, _)| (key.clone(), Vec::new())).collect();
-        for slice in view.slices.values() {
-            if let Some(slices) = headless.get_mut(&slice.service) {
-                slices.push(Arc::clone(slice));
-            }
+    /// What [`Self::new`] keeps from one view to the next.
+    pub fn headless_services() -> Subset {
+        Subset::new(|service| service.headless)
+    }
+
+    /// Indexes `view` for the names below `zone`. It reads only the objects that have changed since the last call with
+    /// `headless_services`.
+    pub fn new(view: &View, headless_services: &mut Subset, zone: &Name) -> Self {
+        let mut headless: HashMap<String, Vec<Arc<Slice>>> = HashMap::new();
+        for slice in headless_services.update(view).slices.values() {
+            headless.entry(slice.service.clone()).or_default().push(Arc::clone(slice));
         }
         let mut zone = zone.to_lowercase();
         zone.set_fqdn(true);

@@ -10,6 +10,7 @@ use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::{Name, Record, RecordType};
 use network_model::dns_config::Rules;
 use network_model::view::View;
+use network_model::view::changes::Subset;
 use tokio::sync::watch;
 
 use super::answer::{alias, authority};
@@ -46,6 +47,7 @@ struct Current {
     pods: Arc<BTreeMap<IpAddr, String>>,
     /// The index of the newest view that was asked for.
     index: Option<Arc<Index>>,
+    headless_services: Subset,
     outdated: bool,
     rules: watch::Receiver<Arc<Rules>>,
     /// Rebuilt on first use after the rules change.
@@ -84,6 +86,7 @@ impl Resolver {
         Ok(Self {
             zone: name,
             current: Mutex::new(Current {
+                headless_services: Index::headless_services(),
                 views,
                 pods: Arc::default(),
                 index: None,
@@ -197,10 +200,11 @@ impl Resolver {
     /// The index of the newest view, rebuilt if there is a newer one.
     fn index(&self) -> Option<Arc<Index>> {
         let mut current = locked(&self.current);
-        let Current { views, pods, index, outdated, .. } = &mut *current;
+        let Current { views, pods, index, headless_services, outdated, .. } = &mut *current;
         let view = views.borrow_and_update();
         if view.has_changed() || *outdated {
-            *index = view.as_ref().map(|view| Arc::new(Index::new(view, &self.zone).with_pods(Arc::clone(pods))));
+            let rebuilt = view.as_ref().map(|view| Index::new(view, headless_services, &self.zone));
+            *index = rebuilt.map(|rebuilt| Arc::new(rebuilt.with_pods(Arc::clone(pods))));
             *outdated = false;
         }
         index.clone()

@@ -5,11 +5,13 @@
 //! tables share the elements of all others with their predecessors. Services that claim the same address and port are an
 //! exception: the first of them has it, so all are decided together while there are such.
 
+// TODO: each plan still reads the ports of all Services, for `contested` and `spare_ports`.
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 use network_model::ports_in_use::Socket;
+use network_model::view::changes::{differences, replace};
 use network_model::view::{Protocol, View};
 
 use super::elements::Key;
@@ -201,34 +203,4 @@ fn contested(view: &View, busy: &BTreeSet<Socket>) -> BTreeSet<Socket> {
 /// The section of a Service by its key.
 fn section_of(service: &str) -> usize {
     service.bytes().fold(0, |sum: usize, byte| sum.wrapping_mul(31).wrapping_add(byte.into())) % SECTIONS
-}
-
-type Objects<T> = BTreeMap<String, Arc<T>>;
-/// An object's key, and the object before and after a change.
-type Difference<'a, T> = (&'a String, Option<&'a Arc<T>>, Option<&'a Arc<T>>);
-
-/// The objects that are not the same in two states.
-fn differences<'a, T>(old: &'a Objects<T>, new: &'a Objects<T>) -> Vec<Difference<'a, T>> {
-    let (mut before, mut after, mut found) = (old.iter().peekable(), new.iter().peekable(), Vec::new());
-    loop {
-        let key = match (before.peek(), after.peek()) {
-            (None, None) => return found,
-            (Some((key, _)), None) | (None, Some((key, _))) => *key,
-            (Some((one, _)), Some((other, _))) => *one.min(other),
-        };
-        let was = before.next_if(|(other, _)| *other == key).map(|(_, object)| object);
-        let is = after.next_if(|(other, _)| *other == key).map(|(_, object)| object);
-        if !matches!((was, is), (Some(was), Some(is)) if Arc::ptr_eq(was, is)) {
-            found.push((key, was, is));
-        }
-    }
-}
-
-/// Gives a key another object, or none.
-fn replace<T>(objects: &mut Arc<Objects<T>>, key: &str, object: Option<&Arc<T>>) {
-    let objects = Arc::make_mut(objects);
-    match object {
-        Some(object) => drop(objects.insert(key.to_owned(), object.clone())),
-        None => drop(objects.remove(key)),
-    }
 }

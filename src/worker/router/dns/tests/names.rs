@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 fn index() -> Index {
     let pods = [(IpAddr::from([10, 1, 0, 9]), "batch".to_owned())];
-    Index::new(&cluster(), &Name::from_ascii("cluster.local.").unwrap()).with_pods(Arc::new(pods.into()))
+    Index::new(&cluster(), &mut Index::headless_services(), &Name::from_ascii("cluster.local.").unwrap())
+        .with_pods(Arc::new(pods.into()))
 }
 
 /// The answer as text. `~` stands for the cluster's zone, in names and in answers.
