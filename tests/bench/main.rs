@@ -5,6 +5,7 @@ mod access;
 mod api;
 mod autoscaling;
 mod backups;
+mod cluster;
 mod decision;
 mod eviction;
 mod failover;
@@ -80,6 +81,8 @@ enum What {
     Failures(With<failures::Arguments>),
     /// Thousands of hollow nodes: start, steady state, and the death of the leader and of nodes
     Scale(With<scale::Arguments>),
+    /// What 300 nodes with the traffic of real agents cost, steady and in a rollout; needs Docker and root, or --no-agent
+    Cluster(With<cluster::Arguments>),
     /// The time until all pods of a Deployment are ready on real agents; beside Docker Swarm or a kubelet
     Rollout(With<rollout::Arguments>),
     /// Pods that take all memory, CPU, process ids or disk space beside masters; needs Docker and root
@@ -145,6 +148,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         }
         Some(What::Failures(With { own, options })) => run(options, async |_| failures::measure(options, own).await),
         Some(What::Scale(With { own, options })) => run(options, async |to| scale::measure(options, own, to).await),
+        Some(What::Cluster(With { own, options })) => run(options, async |to| cluster::measure(options, own, to).await),
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
         Some(What::Writes(arguments)) => writes::measure(arguments),
         Some(What::Eviction(arguments)) => eviction::measure(arguments),

@@ -13,7 +13,8 @@ use crate::api::failed;
 use crate::options::System;
 
 /// The benchmarks that save results.
-const BENCHMARKS: [&str; 7] = ["requests", "scheduling", "decision", "preemption", "operations", "scale", "rollout"];
+const BENCHMARKS: [&str; 8] =
+    ["requests", "scheduling", "decision", "preemption", "operations", "scale", "cluster", "rollout"];
 
 /// What was measured.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

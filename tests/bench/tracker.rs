@@ -31,6 +31,8 @@ const PAGE: usize = 2_000;
 pub enum Subject {
     BoundPods,
     ReadyPods,
+    /// The names of the pods must be unique in the cluster.
+    ReadyPodsOfAllNamespaces,
     ReadyNodes,
 }
 
@@ -38,7 +40,7 @@ impl Subject {
     fn name(self) -> &'static str {
         match self {
             Self::BoundPods => "bound pods",
-            Self::ReadyPods => "ready pods",
+            Self::ReadyPods | Self::ReadyPodsOfAllNamespaces => "ready pods",
             Self::ReadyNodes => "ready nodes",
         }
     }
@@ -48,6 +50,7 @@ impl Subject {
         match self {
             Self::BoundPods => format!("{PODS}?fieldSelector=spec.nodeName%21%3D&"),
             Self::ReadyPods => format!("{PODS}?fieldSelector=status.phase%3DRunning&"),
+            Self::ReadyPodsOfAllNamespaces => "/api/v1/pods?fieldSelector=status.phase%3DRunning&".to_owned(),
             Self::ReadyNodes => format!("{NODES}?"),
         }
     }
@@ -59,7 +62,7 @@ impl Subject {
                 "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1",
                 "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
             ),
-            Self::ReadyPods | Self::ReadyNodes => (JSON, JSON),
+            Self::ReadyPods | Self::ReadyPodsOfAllNamespaces | Self::ReadyNodes => (JSON, JSON),
         }
     }
 
@@ -75,6 +78,8 @@ impl Subject {
 pub struct Tracked {
     /// Their names, each with the name of its node if the watch includes it.
     pub members: HashMap<String, String>,
+    /// When the watch first showed each pod as ready; only for [`Subject::ReadyPodsOfAllNamespaces`].
+    pub ready_at: HashMap<String, Instant>,
     /// How often an object has left the set.
     pub departures: usize,
     /// Why the watch last failed.
@@ -91,6 +96,9 @@ impl Tracked {
             "BOOKMARK" => return Some(object.metadata.resource_version),
             _ => return None,
         };
+        if included && subject == Subject::ReadyPodsOfAllNamespaces {
+            self.ready_at.entry(object.metadata.name.clone()).or_insert_with(Instant::now);
+        }
         if included {
             self.members.insert(object.metadata.name, object.spec.node_name);
         } else if self.members.remove(&object.metadata.name).is_some() {

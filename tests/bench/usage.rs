@@ -18,6 +18,14 @@ pub fn cpu_seconds(pids: &[i32]) -> f64 {
     pids.iter().filter_map(|pid| cpu_ticks(&read(*pid, "stat"))).sum::<u64>() as f64 / TICKS_PER_SECOND
 }
 
+/// The CPU time of a process so far, with that of its children that have exited, in seconds.
+pub fn cpu_seconds_with_children(pid: i32) -> f64 {
+    let stat = read(pid, "stat");
+    // `utime`, `stime`, `cutime` and `cstime`.
+    let ticks = fields(&stat).skip(11).take(4).filter_map(|field| field.parse::<u64>().ok());
+    ticks.sum::<u64>() as f64 / TICKS_PER_SECOND
+}
+
 /// The resident memory of these processes, in MB.
 pub fn memory_mb(pids: &[i32]) -> f64 {
     pids.iter().filter_map(|pid| number(&read(*pid, "status"), "VmRSS:")).sum::<u64>() as f64 * 1_024.0 / 1e6

@@ -175,6 +175,7 @@ fn benchmarks_run_and_report_at_a_tiny_size() {
         "rebalancing --nodes 3 --first-nodes 1 --pods 6 --singles 1",
         "operations --idle-seconds 1 --replicas 8",
         "scale --nodes 5 --pods-per-node 3 --minutes 0.02 --failovers 2",
+        "cluster --nodes 4 --services 3 --replicas 2 --rolled 4 --steady-seconds 1 --no-agent",
         "rollout --replicas 3",
     ];
     for arguments in invocations {
@@ -185,8 +186,16 @@ fn benchmarks_run_and_report_at_a_tiny_size() {
     let program = harness::program_beside("barque").unwrap();
     run("bench", &["writes", "--beside", program.to_str().unwrap(), "--writes", "20", "--runs", "1"]);
     let tables = std::fs::read_to_string(out.path().join("tables.md")).unwrap();
-    let rows =
-        ["| watch ", "| create, 5 ms apart ", "| anti-affinity ", "## Leader failure", "nodes die", "| simulated "];
+    let rows = [
+        "| watch ",
+        "| create, 5 ms apart ",
+        "| anti-affinity ",
+        "## Leader failure",
+        "nodes die",
+        "| steady ",
+        "| rollout ",
+        "| simulated ",
+    ];
     for expected in rows {
         assert!(tables.contains(expected), "{expected:?} is missing:\n{tables}");
     }

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::Stopping;
+use base::{Stopping, TaskGroup};
 use client::Client;
 use futures::future::BoxFuture;
+use network_model::view::View;
 use pods::events::EventRecorder;
 use runtime::Runtime;
 use runtime::sim::Sim;
@@ -16,9 +17,10 @@ use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::data_folder::DataFolder;
-use crate::node::NodeFacts;
+use crate::network_context::network_context;
+use crate::node::{self, NodeFacts};
 use crate::run::run_node;
-use crate::{Error, Options, SharedLimits};
+use crate::{Error, Options, SharedLimits, Trust};
 
 /// Stands for the data folder: no file can be read or created below it.
 const NO_DIRECTORY: &str = "/dev/null";
@@ -43,6 +45,18 @@ pub struct HollowOptions {
     pub registered: watch::Sender<bool>,
     /// The limits that it shares with the other nodes of this process.
     pub limits: SharedLimits,
+    /// `None` lets a process run thousands of nodes.
+    pub full_traffic: Option<FullTraffic>,
+}
+
+/// Makes a hollow node cost the masters what a real one does. It then also follows the cluster's network, its
+/// NetworkPolicies and its volumes, reports usage, and refreshes the ConfigMaps and tokens of its pods.
+#[derive(Debug)]
+pub struct FullTraffic {
+    /// The authorities, which heartbeats keep up to date.
+    pub trust: Trust,
+    /// Gets each view of the network.
+    pub views: watch::Sender<Option<View>>,
 }
 
 /// Runs a hollow node until `stopping`. `client` must use the node's client certificate.
@@ -56,10 +70,18 @@ pub fn run_hollow(
     stopping: Stopping,
 ) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
-        let HollowOptions { node, address, labels, taints, pods_max, registered, limits } = options;
-        let defaults = Options::new(node, "hollow", NO_DIRECTORY, (address, 0).into(), address);
-        let options =
-            Options { labels, taints, pods_max, registered, hollow: true, shared_limits: Some(limits), ..defaults };
+        let HollowOptions { node, address, labels, taints, pods_max, registered, limits, full_traffic } = options;
+        let options = Options {
+            labels,
+            taints,
+            pods_max,
+            registered,
+            hollow: true,
+            saves_requests: full_traffic.is_none(),
+            shared_limits: Some(limits),
+            trust: full_traffic.as_ref().map(|traffic| traffic.trust.clone()),
+            ..Options::new(node, "hollow", NO_DIRECTORY, (address, 0).into(), address)
+        };
         options.check()?;
         let info = runtime.info().await?;
         let allocatable = NodeFacts::capacity(&options, &info, DISK_BYTES);
@@ -84,7 +106,25 @@ pub fn run_hollow(
         );
         let runtime: Arc<dyn Runtime> = Arc::new(runtime);
         let runtime = (runtime, facts.info.features);
-        let context = Context::new(options, runtime, client, data_folder, events, allocatable, volumes);
-        run_node(Arc::new(context), facts, queued_events, stopping, |_, _| {}).await
+        let context = Arc::new(Context::new(options, runtime, client, data_folder, events, allocatable, volumes));
+        let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
+            if let Some(traffic) = full_traffic {
+                spawn_traffic(&context, traffic.views, tasks, stopping);
+            }
+        };
+        run_node(context.clone(), facts, queued_events, stopping, spawn_host_tasks).await
     })
+}
+
+/// Starts those tasks of a real agent that call the masters in a cluster without volumes.
+fn spawn_traffic(context: &Arc<Context>, views: watch::Sender<Option<View>>, tasks: &TaskGroup, stopping: Stopping) {
+    let network = Arc::new(network_context(context));
+    tasks.spawn("network", pod_network::follow_without_router(network, context.floor.clone(), views, stopping.clone()));
+    crate::stats::spawn_tasks(context, tasks, &stopping);
+    tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
+    let volumes = volumes::watch_local_volumes(&context.volumes, &context.floor, &stopping);
+    tasks.spawn("volumes", async move {
+        stopping.stopped().await;
+        drop(volumes);
+    });
 }

@@ -56,7 +56,7 @@ pub use decoders::Decoders;
 pub use devices::{CDI_DIRS, ConfiguredDevice, check_configured as check_devices};
 pub use error::Error;
 pub use failover::{FailoverGuard, FailoverOptions, Supervisor};
-pub use hollow::{HollowOptions, run_hollow};
+pub use hollow::{FullTraffic, HollowOptions, run_hollow};
 pub use log_links::remove_stale_log_links;
 pub use network_context::remove_router;
 pub use node::{CloneSigns, announce_restart};

@@ -103,6 +103,8 @@ pub struct Options {
     pub(crate) taints: Vec<serde_json::Value>,
     /// Whether the node is hollow: nothing on this machine is used, see [`crate::run_hollow`].
     pub(crate) hollow: bool,
+    /// Whether a hollow node omits requests that its simulated pods do not need: see [`crate::FullTraffic`].
+    pub(crate) saves_requests: bool,
     /// The limits that a hollow node shares with the others of its process.
     pub(crate) shared_limits: Option<SharedLimits>,
 }
@@ -187,6 +189,7 @@ impl Options {
             clone_signs: watch::Sender::default(),
             taints: Vec::new(),
             hollow: false,
+            saves_requests: false,
             shared_limits: None,
         }
     }

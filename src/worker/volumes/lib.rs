@@ -59,7 +59,8 @@ pub use selinux::label_volumes;
 pub use setup::{VolumeError, are_set_up, check_sources, device, refresh, set_up};
 
 use base::{Stopping, TaskGroup};
-use client::RevisionFloor;
+use client::{Reflector, RevisionFloor};
+use k8s_openapi::api::core::v1::PersistentVolume;
 use std::sync::Arc;
 
 /// Starts the tasks that expand, delete, move, replicate and snapshot local volumes, and that register drivers. They run until
@@ -71,13 +72,22 @@ pub fn spawn_tasks(
     floor: &RevisionFloor,
     stopping: &Stopping,
 ) {
-    let local = reclaim::watch_volumes(context, placement::claims::NODE_LABEL, floor.clone(), stopping);
+    let local = watch_local_volumes(context, floor, stopping);
     let replicating = replicas::run(context.clone(), host, local.clone(), floor.clone(), stopping.clone());
     tasks.spawn_critical("replicas", Box::pin(replicating));
     tasks.spawn("volumes", reclaim::reclaim(context.clone(), local.clone(), stopping.clone()));
     tasks.spawn("moves", moves::move_volumes(context.clone(), local.clone(), stopping.clone()));
     tasks.spawn("snapshots", snapshots::keep_snapshots(context.clone(), local, floor.clone(), stopping.clone()));
     tasks.spawn("drivers", csi::keep_drivers(context.clone(), stopping.clone()));
+}
+
+/// Watches the volumes whose data is on this node, until `stopping`.
+pub fn watch_local_volumes(
+    context: &Context,
+    floor: &RevisionFloor,
+    stopping: &Stopping,
+) -> Reflector<PersistentVolume> {
+    reclaim::watch_volumes(context, placement::claims::NODE_LABEL, floor.clone(), stopping)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Three Barque masters with the default configuration, except for a larger pod range.
+//! Three Barque masters with the default configuration, except for the address ranges.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 use super::{MEMBERS, START, Settings, free_ports, ready, write};
 use crate::api::Api;
 
-/// Enough for 16,384 nodes.
-const POD_RANGE: &str = "10.128.0.0/10";
 /// The grace period of nodes without an agent.
 const DAY_MS: u64 = 86_400_000;
 /// The pods that a hollow node has room for by default.
@@ -44,7 +42,8 @@ impl Masters {
             let (api, peers) = (address(ports[member]), address(peers[member]));
             let mut file = MasterConfig { name, dir, api, peers, timers, join }.minimal();
             file["peers"]["advertise"] = json!(address(advertised[member]));
-            file["podRange"] = json!(POD_RANGE);
+            file["podRange"] = json!(settings.ranges.pods);
+            file["serviceRange"] = json!(settings.ranges.services);
             write(&path, &file.to_string())
         };
 
@@ -98,6 +97,11 @@ impl Masters {
         command.args(["--pods", &pods.to_string()]);
         command.arg("--kubeconfig").arg(&self.admin.kubeconfig);
         Process::start(&mut command, &self.folder.join(format!("{prefix}.log")))
+    }
+
+    /// The program and the administrator's kubeconfig.
+    pub fn admin(&self) -> &Admin {
+        &self.admin
     }
 
     pub(super) fn process(&self, member: usize) -> &Process {

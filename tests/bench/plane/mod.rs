@@ -36,6 +36,22 @@ pub struct Settings {
     pub heartbeats: bool,
     /// Kubernetes keeps its default leader election. Otherwise its leases outlast being stopped or starved.
     pub failover: bool,
+    /// Barque's address ranges.
+    pub ranges: Ranges,
+}
+
+/// The address ranges of a cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct Ranges {
+    pub pods: &'static str,
+    pub services: &'static str,
+}
+
+impl Default for Ranges {
+    /// Enough for 16,384 nodes.
+    fn default() -> Self {
+        Self { pods: "10.128.0.0/10", services: "10.96.0.0/16" }
+    }
 }
 
 /// A running control plane. Dropping it kills its processes and removes its data.

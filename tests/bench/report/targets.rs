@@ -28,7 +28,8 @@ pub fn render(data: &Data) -> String {
         };
         vec![what, result.map(number).unwrap_or_default(), target, verdict(result, bound).to_owned()]
     };
-    let rows: Vec<_> = [scheduling(data), scale(data), others(data)].into_iter().flatten().map(row).collect();
+    let rows: Vec<_> =
+        [scheduling(data), scale(data), cluster(data), others(data)].into_iter().flatten().map(row).collect();
     format!("## Targets\n\n{}", table(&["What", "Result", "Target", "Verdict"], &rows))
 }
 
@@ -117,6 +118,22 @@ fn scale(data: &Data) -> Vec<Target> {
             ));
         }
     }
+    targets
+}
+
+fn cluster(data: &Data) -> Vec<Target> {
+    let rollout = |system, metric| value(data, "cluster", "rollout", 300, system, metric);
+    let mut targets = Vec::new();
+    for (cost, metric) in [("CPU time", "cpu_s"), ("bytes sent", "sent_mb")] {
+        let what = format!("300 nodes: masters' {cost} in a rollout, relative to 0.4.0 as the other build");
+        targets.push((
+            what,
+            ratio(rollout(System::Barque, metric), rollout(System::Beside, metric)),
+            AtMost(1.0 / 3.0),
+        ));
+    }
+    let latency = rollout(System::Barque, "p99");
+    targets.push(("300 nodes: a ready pod's endpoint on all nodes, p99, ms".into(), latency, AtMost(500.0)));
     targets
 }
 

@@ -218,6 +218,7 @@ impl Fleet {
             pods_max,
             registered: watch::Sender::new(false),
             limits: self.limits.clone(),
+            full_traffic: None,
         };
         let (mut registered, shutdown) = (options.registered.subscribe(), Shutdown::new());
         let running = agent::run_hollow(options, sim, client, shutdown.stopping());

@@ -35,6 +35,9 @@ impl FilesLock {
         if let Err(reason) = context.tokens.add_to(&mut bundle, pod).await {
             tracing::warn!(pod = %pod_ref, reason, "failed to renew projected token, retrying");
         }
+        if context.options.hollow {
+            return;
+        }
         // Volumes cannot refer to the pod's addresses.
         let (folder, pod, downward) =
             (context.data_folder.pods.clone(), pod.clone(), context.downward_values(None, None));

@@ -87,7 +87,8 @@ pub(crate) async fn run_worker(context: Arc<Context>, pod_ref: PodRef, desired: 
         context.status_writes.clone(),
         pod_ref.clone(),
     );
-    let first_status_delay = if context.options.hollow { HOLLOW_FIRST_STATUS_DELAY } else { FIRST_STATUS_DELAY };
+    let first_status_delay =
+        if context.options.saves_requests { HOLLOW_FIRST_STATUS_DELAY } else { FIRST_STATUS_DELAY };
     let mut worker = Worker {
         relisted: context.runtime_cache.subscribe_pod(&pod_ref.uid),
         device_changes: context.devices.changes(),
@@ -217,7 +218,7 @@ impl Worker {
 
     /// The time until the next sync without an event.
     fn pause(&self, plan: &Plan) -> Duration {
-        let longest = if self.context.options.hollow { HOLLOW_RESYNC_INTERVAL } else { CONFIG_AGE };
+        let longest = if self.context.options.saves_requests { HOLLOW_RESYNC_INTERVAL } else { CONFIG_AGE };
         let planned = plan.wake_at.map(|at| Duration::try_from(at.duration_since(base::clock::now())));
         let pauses = [
             planned.map(Result::unwrap_or_default),
@@ -679,7 +680,7 @@ impl Worker {
 
     /// Updates the files of mounted ConfigMaps, Secrets and tokens periodically, and at once when the pod changes.
     fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
-        if self.context.options.hollow {
+        if self.context.options.saves_requests {
             return;
         }
         let written = self.volumes_pod.get_or_insert_with(|| pod.clone());

@@ -15,6 +15,7 @@ mod fixtures;
 mod meter;
 mod sampler;
 mod shared;
+mod simulated;
 mod storage;
 mod summary;
 

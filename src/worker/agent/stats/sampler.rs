@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::collector::Machine;
 use super::details::{self, Details};
+use super::simulated;
 use super::storage::{self, Storage};
 use super::summary::{NodeStats, Summary};
 use crate::context::Context;
@@ -25,6 +26,9 @@ pub(crate) fn spawn_tasks(context: &Arc<Context>, tasks: &TaskGroup, stopping: &
     tasks.spawn("usage", async move {
         ending.unless(Box::pin(run_samples(&sampled))).await;
     });
+    if context.options.hollow {
+        return;
+    }
     let (measured, ending) = (context.clone(), stopping.clone());
     tasks.spawn("storage usage", async move {
         ending.unless(Box::pin(run_storage(&measured))).await;
@@ -34,7 +38,7 @@ pub(crate) fn spawn_tasks(context: &Arc<Context>, tasks: &TaskGroup, stopping: &
 /// A sample whose CPU and memory figures are newer than this call. Subscribers do not receive it.
 pub(crate) async fn sample_now(context: &Context) -> Arc<Summary> {
     if context.options.hollow {
-        return context.stats.latest();
+        return Arc::new(simulated::sample(&context.runtime_cache.snapshot()));
     }
     let mut collector = context.stats.collector.clone().lock_owned().await;
     let (snapshot, runtime) = (context.runtime_cache.snapshot(), context.runtime.clone());

@@ -21,7 +21,7 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
-    /// The newest periodic sample; empty before the first, and on hollow nodes.
+    /// The newest periodic sample; empty before the first, and on hollow nodes that report no usage.
     pub fn latest(&self) -> Arc<Summary> {
         self.samples.borrow().clone()
     }

@@ -57,6 +57,23 @@ pub(super) async fn follow(context: Arc<Context>, messages: mpsc::Sender<Message
     }
 }
 
+/// Follows the stream on a hollow node. That only needs to know whether policies are in use, because its pods then report
+/// their addresses early.
+pub(crate) async fn follow_without_enforcing(context: Arc<Context>) {
+    let (sender, mut messages) = mpsc::channel(1);
+    let receiving = async {
+        while let Some(message) = messages.recv().await {
+            let Message::Update { changes, .. } = message else { continue };
+            for change in changes {
+                if let Change::Summary(summary) = change {
+                    context.network.policies.progress.send_modify(|progress| progress.in_use = summary.in_use);
+                }
+            }
+        }
+    };
+    tokio::join!(follow(Arc::clone(&context), sender), receiving);
+}
+
 /// Passes on the updates of one stream.
 async fn stream(context: &Context, messages: &mpsc::Sender<Message>) -> Result<(), Error> {
     let mut watch = context.client.watch(&format!("{PATH}?node={}", context.node), None).await?;

@@ -12,4 +12,5 @@ mod saved;
 mod tests;
 
 pub(crate) use enforcer::spawn;
+pub(crate) use follow::follow_without_enforcing;
 pub(crate) use gate::Gate;

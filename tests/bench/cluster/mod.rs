@@ -1,0 +1,223 @@
+//! What the largest cluster of real machines costs: steady, and while a ninth of its pods are rolled out.
+//!
+//! The nodes (`nodes`) run in this process. They have simulated containers and no router, but the watches, heartbeats and
+//! reports of real agents, from the same code. Masters of 0.4.0 answer them with the plain watches that its agents use.
+//! One more node (`agent`) is real, with a router and containers on Docker. `workload` describes the applications.
+//!
+//! The masters' bytes are those of all their TCP connections (`traffic`), including replication and this benchmark's one
+//! watch of pods. An endpoint's latency lasts from when that watch shows its pod as ready until the last simulated node
+//! has the endpoint as ready. A rollout ends when no node has an old endpoint left. Afterwards, each simulated node's
+//! view must equal what plain lists give.
+
+mod agent;
+mod nodes;
+mod traffic;
+mod workload;
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use harness::fixture::keep_logs;
+use harness::load::distribution;
+use harness::{Error, wait_paced};
+use network_model::view::View;
+use tokio::time::{Instant, sleep};
+
+use self::agent::RealAgent;
+use self::nodes::Nodes;
+use self::traffic::Traffic;
+use self::workload::{Peers, Workload};
+use crate::options::{Options, System};
+use crate::plane::{Plane, Ranges, Settings};
+use crate::results::{Key, Results, latencies};
+use crate::tracker::{Subject, Tracker};
+use crate::usage;
+
+/// Outside the ranges of local clusters, because the real agent routes them on this machine.
+const RANGES: Ranges = Ranges { pods: "10.32.0.0/11", services: "10.31.0.0/16" };
+/// How long the nodes may take to catch up with the pods.
+const CATCH_UP: Duration = Duration::from_secs(300);
+
+type Metrics = Vec<(String, f64)>;
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Simulated nodes
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    nodes: u16,
+    /// Services, each with a Deployment and a NetworkPolicy
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
+    services: u16,
+    /// Pods of each Deployment
+    #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..))]
+    replicas: u16,
+    /// Pods to roll out at once, rounded up to whole Deployments
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
+    rolled: u16,
+    /// Whom each NetworkPolicy admits
+    #[arg(long, value_enum, default_value = "caller")]
+    peers: Peers,
+    /// How long the steady cluster is measured
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
+    steady_seconds: u64,
+    /// Pods of the real agent, which needs Docker and root
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..=110))]
+    agent_pods: u16,
+    /// Run without the real agent
+    #[arg(long, conflicts_with = "agent_pods")]
+    no_agent: bool,
+}
+
+/// Runs the benchmark.
+pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
+    let workload =
+        Workload { services: arguments.services.into(), replicas: arguments.replicas.into(), peers: arguments.peers };
+    workload.check_fits(arguments.nodes.into())?;
+    for run in options.runs(3) {
+        for system in options.builds() {
+            println!("cluster: {} nodes, {} pods, run {run}", arguments.nodes, workload.pods());
+            let settings = Settings { heartbeats: true, ranges: RANGES, ..Settings::default() };
+            let mut plane = Plane::start(system, options, settings).await?;
+            let outcome = Box::pin(run_on(&mut plane, &workload, arguments, results)).await;
+            if outcome.is_err() {
+                match keep_logs(plane.folder()) {
+                    Ok(folder) => eprintln!("bench: the logs are in {}", folder.display()),
+                    Err(error) => eprintln!("bench: {error}"),
+                }
+            }
+            outcome?;
+        }
+    }
+    Ok(())
+}
+
+async fn run_on(
+    plane: &mut Plane,
+    workload: &Workload,
+    arguments: &Arguments,
+    results: &mut Results,
+) -> Result<(), Error> {
+    let key = |case: &str, system: System| Key::new("cluster", case, arguments.nodes.into(), system);
+    let cluster = Box::pin(Cluster::fill(plane, workload, arguments)).await?;
+
+    let before = cluster.read_meters().await?;
+    sleep(Duration::from_secs(arguments.steady_seconds)).await;
+    results.record(key("steady", cluster.plane.system), &cluster.used_since(&before).await?)?;
+
+    let metrics = Box::pin(cluster.roll_out(arguments.rolled.into())).await?;
+    results.record(key("rollout", cluster.plane.system), &metrics)?;
+    Box::pin(cluster.nodes.check_views()).await
+}
+
+/// Masters, nodes and applications.
+struct Cluster<'a> {
+    plane: &'a Plane,
+    workload: &'a Workload,
+    nodes: Nodes,
+    agent: Option<RealAgent>,
+    ready_nodes: Tracker,
+    ready_pods: Tracker,
+}
+
+/// The counters at the start of a measurement.
+struct Meters {
+    at: Instant,
+    masters_cpu: f64,
+    load_cpu: f64,
+    agent_cpu: f64,
+    traffic: Traffic,
+    not_ready: usize,
+    term: u64,
+}
+
+impl<'a> Cluster<'a> {
+    /// Starts the nodes and the applications, and waits until every node has all endpoints.
+    async fn fill(plane: &'a mut Plane, workload: &'a Workload, arguments: &Arguments) -> Result<Self, Error> {
+        let admin = plane.masters()?.admin().clone();
+        let plane = &*plane;
+        let ready_nodes = Tracker::start(&plane.apis, Subject::ReadyNodes).await?;
+        let nodes = Box::pin(Nodes::start(&admin.kubeconfig, arguments.nodes.into())).await?;
+        ready_nodes.wait_for(arguments.nodes.into(), || plane.check()).await?;
+        let ready_pods = Tracker::start(&plane.apis, Subject::ReadyPodsOfAllNamespaces).await?;
+        workload.create(plane).await?;
+        ready_pods.wait_for(workload.pods(), || plane.check()).await?;
+        let mut cluster = Self { plane, workload, nodes, agent: None, ready_nodes, ready_pods };
+        if !arguments.no_agent {
+            let pods = usize::from(arguments.agent_pods);
+            cluster.agent = Some(Box::pin(RealAgent::start(plane, &admin, pods)).await?);
+            cluster.ready_pods.wait_for(workload.pods() + pods, || cluster.check()).await?;
+        }
+        cluster.wait_for_endpoints().await?;
+        Ok(cluster)
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        self.plane.check()?;
+        self.nodes.check()?;
+        self.agent.iter().try_for_each(RealAgent::check)
+    }
+
+    /// Waits until each node has one ready endpoint for each pod of the applications, and no other.
+    async fn wait_for_endpoints(&self) -> Result<(), Error> {
+        let is_complete = |view: &View| {
+            let endpoints = view.slices.values().flat_map(|slice| &slice.endpoints).filter(|one| one.pod.is_some());
+            endpoints.clone().count() == self.workload.pods() && endpoints.clone().all(|one| one.ready)
+        };
+        let all_complete = async || Ok(self.nodes.views().all(|view| is_complete(&view)).then_some(()));
+        wait_paced("all endpoints on all nodes", CATCH_UP, all_complete).await
+    }
+
+    /// Replaces at least `pods` pods.
+    async fn roll_out(&self, pods: usize) -> Result<Metrics, Error> {
+        let old: HashSet<String> = self.ready_pods.tracked.borrow().members.keys().cloned().collect();
+        self.nodes.forget_arrivals();
+        let before = self.read_meters().await?;
+        let rolled = self.workload.roll_out(self.plane, pods).await?;
+        self.ready_pods.wait_for_matching(rolled, |pod, _| !old.contains(pod), || self.check()).await?;
+        self.wait_for_endpoints().await?;
+        let mut metrics = self.used_since(&before).await?;
+
+        let times = async || {
+            let tracked = self.ready_pods.tracked.borrow();
+            let new = tracked.ready_at.iter().filter(|(pod, _)| !old.contains(*pod));
+            let times = new.map(|(pod, ready)| Some(self.nodes.arrived_at_all(pod)?.saturating_duration_since(*ready)));
+            Ok(times.collect::<Option<Vec<Duration>>>())
+        };
+        let mut times = wait_paced("the arrival of each new endpoint at all nodes", CATCH_UP, times).await?;
+        metrics.push(("pods".to_owned(), times.len() as f64));
+        metrics.extend(latencies(&distribution(&mut times)));
+        Ok(metrics)
+    }
+
+    async fn read_meters(&self) -> Result<Meters, Error> {
+        let masters = self.plane.pids();
+        Ok(Meters {
+            term: self.plane.term().await?,
+            traffic: Traffic::read(&masters)?,
+            at: Instant::now(),
+            masters_cpu: usage::cpu_seconds(&masters),
+            load_cpu: usage::cpu_seconds(&[nix::unistd::getpid().as_raw()]),
+            agent_cpu: self.agent.as_ref().map_or(0.0, RealAgent::cpu_seconds),
+            not_ready: self.ready_nodes.tracked.borrow().departures,
+        })
+    }
+
+    async fn used_since(&self, before: &Meters) -> Result<Metrics, Error> {
+        self.check()?;
+        let now = self.read_meters().await?;
+        let mut metrics = vec![
+            ("seconds", (now.at - before.at).as_secs_f64()),
+            ("cpu_s", now.masters_cpu - before.masters_cpu),
+            ("sent_mb", now.traffic.bytes_since(&before.traffic) as f64 / 1e6),
+            ("master_mb", self.plane.member_memory_mb()),
+            ("load_cpu_s", now.load_cpu - before.load_cpu),
+            ("not_ready", (now.not_ready - before.not_ready) as f64),
+            ("elections", now.term.saturating_sub(before.term) as f64),
+        ];
+        if let Some(agent) = &self.agent {
+            metrics.push(("agent_cpu_s", now.agent_cpu - before.agent_cpu));
+            metrics.push(("agent_mb", agent.memory_mb()));
+        }
+        Ok(metrics.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+}
