@@ -144,14 +144,14 @@ fuzz: tools-build
 
 # Masters under virtual time and seeded faults: see docs/internals/simulator.md. SCOPE=control adds the control plane to the log, MINUTES=60 searches
 # for longer, OPTIMIZED=1 faster after a longer build, SEED=7, SEED=c7 or PLAN=file replays, and PLANTED=1 or PLANTED=name checks
-# that planted bugs are found. SCOPE=probes, backups, clones, replicas, images or maintenance runs that protocol instead.
+# that planted bugs are found. SCOPE=probes, backups, clones, replicas, images, maintenance or views runs that protocol instead.
 SIMULATOR := cargo build --locked --package barque --package simulator --features barque/shared-build --bin simulator \
 	$(if $(OPTIMIZED),--config chaos/simulator/optimized.toml)
 REPLAY := $(or $(SEED),$(abspath $(PLAN)))
 simulate: tools-build
 ifdef PLANTED
 	$(IN_TREE) chaos/simulator/planted.sh '$(filter-out 1,$(PLANTED))' $(SIMULATOR)
-else ifneq ($(filter probes backups clones replicas images maintenance,$(SCOPE)),)
+else ifneq ($(filter probes backups clones replicas images maintenance views,$(SCOPE)),)
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator $(SCOPE) $(if $(SEED),--from $(SEED) --seeds 1)
 else
 	$(IN_TREE) sh -c '$(SIMULATOR) && exec "$$0" "$$@"' $(TARGET)/debug/simulator \

@@ -4,6 +4,7 @@
 //! `make fuzz` searches for inputs with coverage; the tests here try the seed inputs and variations of them.
 
 mod bodies;
+mod compact_watches;
 mod discovery;
 mod headers;
 mod id_tokens;
@@ -58,6 +59,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "admission-review", samples: reviews::ADMISSION, run: reviews::admission },
     Target { name: "conversion-review", samples: reviews::CONVERSION, run: reviews::conversion },
     Target { name: "discovery", samples: discovery::DISCOVERY, run: discovery::discovery },
+    Target { name: "compact-event", samples: compact_watches::EVENTS, run: compact_watches::event },
     Target { name: "oidc-token", samples: id_tokens::TOKEN, run: id_tokens::token },
     Target { name: "oidc-claims", samples: id_tokens::CLAIMS, run: id_tokens::claims },
     Target { name: "oidc-key-set", samples: id_tokens::KEY_SET, run: id_tokens::key_set },

@@ -35,6 +35,7 @@ mod shrink;
 mod steps;
 mod succession;
 mod trace;
+mod views;
 mod workloads;
 mod world;
 
@@ -166,6 +167,18 @@ enum Command {
         #[arg(long)]
         plant: Option<maintenance::Bug>,
     },
+    /// Run seeds of the compact watches of agents
+    Views {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// How many seeds to run; a single one prints its trace
+        #[arg(long, default_value_t = 5_000)]
+        seeds: u64,
+        /// Plant a bug, which the seeds should find
+        #[arg(long)]
+        plant: Option<views::Bug>,
+    },
     #[command(hide = true)]
     Child { trace: Detail },
 }
@@ -193,6 +206,7 @@ fn main() -> ExitCode {
         Command::Replicas { from, seeds, plant } => Ok(replicas::search(from, seeds, plant)),
         Command::Images { from, seeds, plant } => Ok(images::search(from, seeds, plant)),
         Command::Maintenance { from, seeds, plant } => Ok(maintenance::search(from, seeds, plant)),
+        Command::Views { from, seeds, plant } => Ok(views::search(from, seeds, plant)),
         Command::Child { trace } => child::serve(trace).map(|()| true),
     };
     match passed {

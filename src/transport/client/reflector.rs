@@ -77,7 +77,17 @@ struct State<T> {
     last_error: Option<String>,
 }
 
+/// What a reflector does about an event that it cannot decode.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Undecodable {
+    /// The object's last good state stays.
+    Skip,
+    /// It lists again, because later events may build on this one.
+    Relist,
+}
+
 /// The phase of a reflector.
+#[derive(Clone, Copy)]
 enum Phase {
     /// Nothing can be resumed: list.
     Listing,
@@ -100,6 +110,28 @@ impl<T: Send + Sync + 'static> Reflector<T> {
         stopping: &Stopping,
         decode: impl Fn(Value) -> Result<T, E> + Send + Sync + 'static,
     ) -> Self {
+        let decode = move |object: Value, _: Option<&T>| decode(object).map_err(|error| error.to_string());
+        Self::spawn(client, source, stopping, decode, Undecodable::Skip)
+    }
+
+    /// As [`Self::start`], for a watch whose events may only describe the difference from an object's last state.
+    /// `decode` gets that state with each event, and the reflector lists again if it refuses one.
+    pub fn start_incremental(
+        client: Client,
+        source: ListWatch,
+        stopping: &Stopping,
+        decode: impl Fn(Value, Option<&T>) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self::spawn(client, source, stopping, decode, Undecodable::Relist)
+    }
+
+    fn spawn(
+        client: Client,
+        source: ListWatch,
+        stopping: &Stopping,
+        decode: impl Fn(Value, Option<&T>) -> Result<T, String> + Send + Sync + 'static,
+        undecodable: Undecodable,
+    ) -> Self {
         let end = stopping.child().trigger_on_drop();
         let cache = Arc::new(Cache {
             state: RwLock::new(State {
@@ -113,8 +145,7 @@ impl<T: Send + Sync + 'static> Reflector<T> {
             }),
             version: watch::Sender::new(0),
         });
-        let decode = move |object: Value| decode(object).map_err(|error| error.to_string());
-        let worker = Worker { client, source, cache: cache.clone(), decode };
+        let worker = Worker { client, source, cache: cache.clone(), decode, undecodable };
         let stopped = end.stopping();
         base::task::spawn(format!("reflector {}", worker.source.path), async move {
             stopped.unless(worker.run()).await;
@@ -171,12 +202,13 @@ struct Worker<T, D> {
     source: ListWatch,
     cache: Arc<Cache<T>>,
     decode: D,
+    undecodable: Undecodable,
 }
 
 impl<T, D> Worker<T, D>
 where
     T: Send + Sync + 'static,
-    D: Fn(Value) -> Result<T, String> + Send + Sync,
+    D: Fn(Value, Option<&T>) -> Result<T, String> + Send + Sync,
 {
     async fn run(self) {
         let floor = &self.source.floor;
@@ -202,9 +234,10 @@ where
                     let mut reached = from;
                     let outcome = self.watch(generation, &mut reached).await;
                     phase = match &outcome {
+                        Ok(next) => *next,
                         Err(Error::Stale { .. }) => Phase::Listing,
                         Err(error) if error.is_expired() || error.is_too_large_revision() => Phase::Listing,
-                        _ => Phase::Watching(reached),
+                        Err(_) => Phase::Watching(reached),
                     };
                     let lasted = started.elapsed();
                     let delay = self.client.rewatch_delay();
@@ -217,7 +250,7 @@ where
                     } else {
                         pause.wait().await;
                     }
-                    outcome
+                    outcome.map(drop)
                 }
             };
             if let Err(error) = outcome {
@@ -252,7 +285,7 @@ where
         let mut objects = Objects::new();
         for item in items {
             let Some(key) = key_of(&item) else { return Err(unusable("an object has no name")) };
-            match (self.decode)(item) {
+            match (self.decode)(item, None) {
                 Ok(object) => {
                     objects.insert(key, Arc::new(object));
                 }
@@ -277,8 +310,8 @@ where
         Ok(Phase::Watching(revision))
     }
 
-    /// Follows the changes after `reached` and moves it along.
-    async fn watch(&self, generation: u64, reached: &mut u64) -> Result<(), Error> {
+    /// Follows the changes after `reached` and moves it along. Returns how to go on.
+    async fn watch(&self, generation: u64, reached: &mut u64) -> Result<Phase, Error> {
         let mut watch = self.client.watch(&self.source.path, Some(&reached.to_string())).await?;
         // Only now: the call may have waited for masters that came back with another history.
         self.source.floor.verify(&self.client).await?;
@@ -299,36 +332,45 @@ where
             if !self.source.floor.raise(generation, revision) {
                 break;
             }
-            self.apply(event, revision);
+            if !self.apply(event, revision) {
+                return Ok(Phase::Listing);
+            }
             *reached = revision;
         }
-        Ok(())
+        Ok(Phase::Watching(*reached))
     }
 
-    fn apply(&self, event: WatchEvent, revision: u64) {
+    /// Applies an event to the cache. Returns whether the watch can go on.
+    fn apply(&self, event: WatchEvent, revision: u64) -> bool {
         let Some(key) = key_of(&event.object).filter(|_| event.kind != EventKind::Bookmark) else {
             let mut state = self.cache.write();
             state.revision = revision;
             state.last_contact = Some(Instant::now());
-            return;
+            return true;
         };
         if event.kind == EventKind::Deleted {
             self.cache.change(|state| {
                 state.revision = revision;
                 Arc::make_mut(&mut state.objects).remove(&key);
             });
-            return;
+            return true;
         }
-        match (self.decode)(event.object) {
+        let last = self.cache.read().objects.get(&key).cloned();
+        match (self.decode)(event.object, last.as_deref()) {
             Ok(object) => self.cache.change(|state| {
                 state.revision = revision;
                 Arc::make_mut(&mut state.objects).insert(key, Arc::new(object));
             }),
+            Err(reason) if self.undecodable == Undecodable::Relist => {
+                tracing::warn!(path = %self.source.path, key, reason, "failed to apply watch event, relisting");
+                return false;
+            }
             Err(reason) => {
                 tracing::warn!(path = %self.source.path, key, reason, "failed to decode object, keeping last state");
                 self.cache.write().revision = revision;
             }
         }
+        true
     }
 }
 

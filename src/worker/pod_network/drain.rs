@@ -4,13 +4,15 @@
 //! The revision of the last change of a Service's EndpointSlices is compared with the one that a node's rules follow:
 //! other changes do not count, so a node that hears of none is not behind. Proxies that bypass the routers' rules are
 //! waited for at the same time ([`crate::proxies`]).
+//!
+//! Masters send the changes of EndpointSlices in batches, which delays a node's answer but never makes it untrue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use network_model::view::{Endpoint, SlicePort, View};
+use network_model::view::{Endpoint, SlicePort, View, compact};
 use runtime::PodRef;
 use tokio::net::UdpSocket;
 use tokio::sync::OnceCell;
@@ -67,7 +69,7 @@ impl PodNetwork {
     async fn withdrawn(&self, routed: &Routed, node: &str, pod: &str, address: Ipv4Addr) {
         let is_pod = |one: &Endpoint| one.address == IpAddr::V4(address) && one.pod.as_deref() == Some(pod);
         let before = self.view().unwrap_or_default();
-        let services = services_of(&before, is_pod);
+        let (services, ports) = self.services_and_ports(&before, is_pod).await;
         if services.is_empty() {
             return;
         }
@@ -81,8 +83,7 @@ impl PodNetwork {
             let _ = async { withdrawn.await.is_ok() }.await;
             revision.unwrap_or_default()
         };
-        let backend =
-            Backend { routed, own: routed.settings.own(node, None), address, ports: ports_of(&before, is_pod) };
+        let backend = Backend { routed, own: routed.settings.own(node, None), address, ports };
         let routers = |revision| self.wait_for_routers(routed, node, pod, revision);
         let proxies = async {
             backend.wait_for_proxies(&before).await.unwrap_or_else(|error| {
@@ -93,6 +94,22 @@ impl PodNetwork {
         if let Err(late) = in_stages(withdrawn, routers, wait_for_accepts(&backend, pod), proxies).await {
             tracing::info!(pod, late, "stopping pod that may still get connections");
         }
+    }
+
+    /// The Services that have an endpoint, and its ports in them. Other nodes may already use an endpoint that this one
+    /// only gets with its next batch, so the view after that batch counts as well as the one `before` it.
+    async fn services_and_ports(
+        &self,
+        before: &View,
+        is_pod: impl Fn(&Endpoint) -> bool,
+    ) -> (BTreeSet<String>, Vec<SlicePort>) {
+        tokio::time::sleep(compact::batch_interval(before.nodes.len())).await;
+        let after = self.view().unwrap_or_default();
+        let mut services = services_of(before, &is_pod);
+        services.extend(services_of(&after, &is_pod));
+        let mut ports = ports_of(before, &is_pod);
+        ports.extend(ports_of(&after, &is_pod));
+        (services, ports)
     }
 
     /// Waits until the rules of this node and of all Ready nodes follow `revision`.
@@ -272,6 +289,20 @@ mod tests {
             assert_eq!(withdrawal(&view(&slices), &services, is_pod), expected, "{slices:?}");
         }
         assert!(services_of(&view(&[]), is_pod).is_empty(), "no Service selects it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn drain_covers_services_that_the_next_batch_adds_or_removes() {
+        let network = PodNetwork::new(true);
+        let nodes = (0..300).map(|number| (format!("n{number}"), Arc::new(Node::default())));
+        let before = View { nodes: Arc::new(nodes.collect()), ..view(&[("removed", 1, json!({}))]) };
+        network.view.send_replace(Some(before.clone()));
+        let batch = async {
+            tokio::time::sleep(compact::batch_interval(300) - Duration::from_millis(1)).await;
+            network.view.send_replace(Some(view(&[("added", 2, json!({}))])));
+        };
+        let ((services, _), ()) = tokio::join!(network.services_and_ports(&before, |_| true), batch);
+        assert_eq!(Vec::from_iter(services), ["n/added", "n/removed"]);
     }
 
     #[tokio::test]

@@ -1,12 +1,11 @@
-//! A node's copy of the cluster's Services, EndpointSlices and nodes.
+//! A node's copy of the cluster's Services, EndpointSlices and nodes. It follows [`compact`] watches.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Client, ListWatch, Reflector, RevisionFloor};
+use network_model::view::compact::{self, DeclaredService};
 use network_model::view::{Node, Service, Slice, View};
-use serde_json::Value;
 use tokio::sync::watch;
 
 /// The reflectors behind a [`View`].
@@ -31,18 +30,21 @@ pub(crate) struct Entrances {
 impl Mirror {
     /// Starts to list and watch until `stopping`.
     pub fn start(client: &Arc<Client>, floor: &RevisionFloor, stopping: &base::Stopping, entrances: Entrances) -> Self {
-        let source = |path: &str| ListWatch { path: path.to_owned(), floor: floor.clone() };
+        let query = format!("{}={}", compact::PARAMETER, compact::VERSION);
+        let source = |path: String| ListWatch { path, floor: floor.clone() };
         let client = || (**client).clone();
-        let services = Reflector::start(client(), source("/api/v1/services"), stopping, move |object| {
-            Ok::<_, Infallible>(entrances.read(&object))
+        let path = format!("/api/v1/services?{query}");
+        let services = Reflector::start_incremental(client(), source(path), stopping, move |object, _| {
+            compact::decode_service(&object).map(|declared| entrances.add_to(declared))
         });
-        let path = "/apis/discovery.k8s.io/v1/endpointslices";
-        let slices =
-            Reflector::start(client(), source(path), stopping, |object| Ok::<_, Infallible>(Slice::read(&object)));
+        let path = format!("/apis/discovery.k8s.io/v1/endpointslices?{query}");
+        let slices = Reflector::start_incremental(client(), source(path), stopping, |object, known| {
+            compact::decode_slice(&object, known)
+        });
         // Hollow nodes have no router, and their pods get no traffic.
-        let path = format!("/api/v1/nodes?labelSelector=%21{}", identity::node_labels::HOLLOW);
+        let path = format!("/api/v1/nodes?labelSelector=%21{}&{query}", identity::node_labels::HOLLOW);
         let nodes =
-            Reflector::start(client(), source(&path), stopping, |object| Ok::<_, Infallible>(Node::read(&object)));
+            Reflector::start_incremental(client(), source(path), stopping, |object, _| compact::decode_node(&object));
         let changes = [services.subscribe(), slices.subscribe(), nodes.subscribe()];
         Self { services, slices, nodes, changes }
     }
@@ -73,18 +75,15 @@ impl Mirror {
 }
 
 impl Entrances {
-    /// Reads a Service with all addresses at which this node serves it like a load balancer.
-    fn read(self, object: &Value) -> Service {
-        let mut service = Service::read(object);
+    /// A Service with all addresses at which this node serves it like a load balancer.
+    fn add_to(self, DeclaredService { mut service, external_ips }: DeclaredService) -> Service {
         // Traffic from the world arrives at the inner address, after the cloud has translated it.
         let inner = self.external.filter(|external| service.balancer.contains(external)).map(|_| self.own);
-        let allowed = self.external_ips.then(|| object["spec"]["externalIPs"].as_array()).flatten();
-        let others = allowed.into_iter().flatten().filter_map(|address| address.as_str()?.parse().ok());
         if let Some(inner) = inner.filter(|inner| !service.balancer.contains(inner)) {
             service.balancer.push(inner);
         }
-        for address in others {
-            if !service.balancer.contains(&address) {
+        for address in external_ips {
+            if self.external_ips && !service.balancer.contains(&address) {
                 service.balancer.push(address);
                 service.external_ips.push(address);
             }
@@ -96,7 +95,7 @@ impl Entrances {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     #[test]
     fn node_also_serves_its_internal_address_behind_nat_and_enabled_external_ips() {
@@ -116,7 +115,8 @@ mod tests {
             });
             let external = known.map(|address| address.parse().unwrap());
             let entrances = Entrances { own: own.parse().unwrap(), external, external_ips };
-            let found: Vec<String> = entrances.read(&service).balancer.iter().map(IpAddr::to_string).collect();
+            let service = entrances.add_to(compact::decode_service(&service).unwrap());
+            let found: Vec<String> = service.balancer.iter().map(IpAddr::to_string).collect();
             assert_eq!(found, expected);
         }
     }

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use client::{ListWatch, PatchKind, Reflector, RevisionFloor};
 use harness::{Cluster, Master, Shape};
+use network_model::view::{Slice, compact};
 use nix::sys::signal::Signal;
 use objects::policy_enforcement::CONDITION;
 use serde_json::{Value, json};
@@ -563,4 +565,42 @@ fn image_import_names_each_missing_step_of_the_upgrade() {
     replace(&cluster, nodes[0].pid);
     let output = until("an import to the upgraded node", import);
     assert!(output.contains(&format!("cannot use imported images on {}:", nodes[1].name)), "{output}");
+}
+
+#[test]
+fn compact_watch_resumes_without_a_list_while_masters_are_upgraded_and_taken_back() {
+    let folder = tempfile::tempdir().expect("a folder");
+    testkit::require!(let Some(old) = program(RELEASE_0_4_0, folder.path()), "BARQUE_RELEASED");
+    let mut cluster = Cluster::start(&old, Shape { nodes: 1, ..SHAPE }).expect("a cluster of that release");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let _entered = runtime.enter();
+    let client = cluster.masters_client().expect("a client");
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    let query = format!("fieldSelector=metadata.name%3Dweb&{}={}", compact::PARAMETER, compact::VERSION);
+    let source = ListWatch { path: format!("{slices}?{query}"), floor: RevisionFloor::default() };
+    let slice = json!({"metadata": {"name": "web"}, "addressType": "IPv4", "endpoints": []});
+    runtime.block_on(client.create(slices, &slice)).expect("an EndpointSlice");
+
+    // The slice, the number of events since the last list, and whether the last of them was compact.
+    let decode = |object: Value, last: Option<&(Slice, u8, bool)>| {
+        let slice = compact::decode_slice(&object, last.map(|(slice, ..)| slice))?;
+        Ok((slice, last.map_or(0, |(_, events, _)| events + 1), object.get("compact").is_some()))
+    };
+    let reflector = Reflector::start_incremental(client.clone(), source, &base::Stopping::never(), decode);
+    assert!(runtime.block_on(reflector.synced()));
+
+    let mut endpoints = Vec::new();
+    for (program, expects_compact) in [(Path::new(BARQUE), true), (old.as_path(), false)] {
+        cluster = cluster.with_program(program);
+        for master in ["master-1", "master-2", "master-3"] {
+            replace(&cluster, master_pid(&cluster, master));
+            endpoints.push(json!({"addresses": [format!("10.0.0.{}", endpoints.len() + 1)]}));
+            let patch = json!({"endpoints": endpoints});
+            let written = runtime.block_on(client.patch(&format!("{slices}/web"), PatchKind::Merge, &patch));
+            let expected = Slice::read(&written.expect("a change"));
+            let seen = until("the change", || reflector.get("default/web").filter(|seen| seen.0 == expected));
+            assert_eq!(usize::from(seen.1), endpoints.len(), "the reflector has listed again");
+        }
+        assert_eq!(reflector.get("default/web").expect("the slice").2, expects_compact);
+    }
 }

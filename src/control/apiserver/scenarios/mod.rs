@@ -8,6 +8,7 @@ mod amplification;
 mod auditing;
 mod bindings;
 mod certificates;
+mod compact_watches;
 mod connections;
 mod contention;
 mod converting;

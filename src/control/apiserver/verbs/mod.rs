@@ -1,5 +1,6 @@
 //! The handlers of the verbs: they decode the request, read or write through the store, and build the response.
 
+mod compact;
 pub mod create;
 pub mod delete;
 pub mod get;

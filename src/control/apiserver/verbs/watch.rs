@@ -9,12 +9,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{self, Stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use network_model::view::compact::Kind as CompactKind;
 use objects::{Kind, Resource, Status};
 use serde_json::{Value, json};
 use state::{Event, EventKind, Revision, State, Stored};
 use store::{Filter, Property, Store};
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::compact::{self, Encoded, Pace};
 use super::revision::{self, Consistency};
 use super::selection::Selection;
 use super::snapshot::{CHUNK_BYTES, Purpose, Scope, Snapshot};
@@ -83,11 +85,14 @@ pub async fn watch(context: &RequestContext, target: &Target, longrunning: Permi
     let now = Instant::now();
     // Centuries do not fit into an Instant.
     let until = now.checked_add(life).unwrap_or(now + Duration::from_secs(86_400 * 365));
+    let compact = if context.form == Form::Object { compact::requested(&context.query, &resource) } else { None };
     let feed = Feed {
         api: Arc::clone(&context.api),
         kind: Arc::clone(&target.kind),
         form: context.form,
         include,
+        compact,
+        pace: compact.map(|_| Box::new(Pace::new(&context.api.store.shared()))),
         definition,
         watch: context.api.store.watch_filtered(resource, selection.filter(), from),
         selection,
@@ -164,6 +169,10 @@ struct Feed {
     selection: Selection,
     form: Form,
     include: Include,
+    /// The kind, if the client is an agent that asks for compact events.
+    compact: Option<CompactKind>,
+    /// Only a compact watch has one.
+    pace: Option<Box<Pace>>,
     watch: store::Watch,
     /// The watch on the definition of a custom resource.
     definition: Option<store::Watch>,
@@ -240,9 +249,21 @@ impl Feed {
         while out.is_empty() && !self.over {
             // A batch may have had no selected change.
             self.reserved = None;
+            if let Some(pace) = &mut self.pace {
+                Box::pin(pace.wait()).await;
+            }
             match self.wake().await {
-                Wake::Events(events) => self.write_events(&mut out, events).await,
+                Wake::Events(events) => {
+                    self.write_events(&mut out, events).await;
+                    // A watch that is behind sends the rest at once.
+                    if let Some(pace) = self.pace.as_mut().filter(|_| !self.watch.is_behind()) {
+                        pace.end_batch();
+                    }
+                }
                 Wake::Check => {
+                    if let Some(pace) = &mut self.pace {
+                        **pace = Pace::new(&self.api.store.shared());
+                    }
                     self.check_quorum(&mut out).await;
                     self.timer.as_mut().reset(self.until.min(Instant::now() + self.check_every));
                 }
@@ -332,9 +353,28 @@ impl Feed {
                 events.truncate(count);
                 break;
             }
-            bytes += line_bytes(&event.current).max(event.previous.as_deref().map_or(0, line_bytes));
+            bytes += self.event_bytes(event);
         }
         bytes
+    }
+
+    /// Enough space for the line of a change.
+    fn event_bytes(&self, event: &Event) -> usize {
+        match self.compact_form(event).as_deref() {
+            Some(Encoded::Object(object)) => object.len() + LINE_OVERHEAD_BYTES,
+            Some(Encoded::Nothing) => 0,
+            Some(Encoded::Plain) | None => {
+                line_bytes(&event.current).max(event.previous.as_deref().map_or(0, line_bytes))
+            }
+        }
+    }
+
+    /// The compact form of a change, if this watch uses it. An object that enters or leaves the selection has a plain
+    /// event, because the compact form is the same for all selections.
+    fn compact_form(&self, event: &Event) -> Option<Arc<Encoded>> {
+        let kind = self.compact?;
+        let line = Line::of(&self.selection, event.kind, &event.current, event.previous.as_ref())?;
+        (line.ty == type_of(event.kind)).then(|| compact::encoded(kind, event))
     }
 
     /// The first batch of events, with its memory reserved. While the watch waits for that, it holds no event. A watch
@@ -382,6 +422,9 @@ impl Feed {
             Ok(events) => events,
             Err(error) => return self.fail(out, &errors::read(error, &self.kind.resource())),
         };
+        if self.compact.is_some() {
+            return self.write_compact(out, &events);
+        }
         if !conversion::is_needed(&self.kind) {
             match events.as_slice() {
                 [event] => self.write_event(out, event.kind, &event.current, event.previous.as_ref()),
@@ -397,6 +440,22 @@ impl Feed {
             let (current, previous) = (shown.next(), event.previous.as_ref().and_then(|_| shown.next()));
             if let Some(current) = current {
                 self.write_event(out, event.kind, current, previous);
+            }
+        }
+    }
+
+    /// Writes the changes of a compact watch.
+    fn write_compact(&mut self, out: &mut BytesMut, events: &[Arc<Event>]) {
+        for event in events {
+            match self.compact_form(event).as_deref() {
+                Some(Encoded::Object(object)) => put_line(out, type_of(event.kind), object),
+                Some(Encoded::Nothing) => {}
+                Some(Encoded::Plain) | None => {
+                    self.write_event(out, event.kind, &event.current, event.previous.as_ref());
+                }
+            }
+            if self.over {
+                return;
             }
         }
     }
@@ -509,6 +568,15 @@ impl<'a> Line<'a> {
             (Some(previous), false) => ("DELETED", &**previous),
         };
         Some(Self { ty, stored, revision: current.revision })
+    }
+}
+
+/// The type of a change's event in a watch without selectors.
+fn type_of(kind: EventKind) -> &'static str {
+    match kind {
+        EventKind::Created => "ADDED",
+        EventKind::Updated => "MODIFIED",
+        EventKind::Deleted => "DELETED",
     }
 }
 

@@ -1,6 +1,9 @@
 //! What a node knows of the cluster's network: Services, EndpointSlices and nodes, reduced to what rules and names need.
+//!
+//! Masters send these types to agents: a change to one of them needs a new [`compact::VERSION`].
 
 pub mod changes;
+pub mod compact;
 mod protocol;
 
 pub use protocol::Protocol;
@@ -132,14 +135,19 @@ pub struct Endpoint {
     /// Whether it is being deleted.
     pub terminating: bool,
     /// Its host name below the Service's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
     /// The node that it is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// The pod, as `namespace/name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
     /// The nodes that should use it, by its topology hints; `None` without hints.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub for_nodes: Option<Vec<String>>,
     /// The zones that should use it, by its topology hints; `None` without hints.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub for_zones: Option<Vec<String>>,
 }
 

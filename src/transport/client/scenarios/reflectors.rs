@@ -133,6 +133,28 @@ async fn reflector_follows_cluster_changes() {
 }
 
 #[tokio::test]
+async fn incremental_reflector_builds_on_the_last_state_and_relists_after_an_event_that_does_not_fit() {
+    let cluster = Cluster::default();
+    cluster.put("a");
+    let master = cluster.master().await;
+    let source = ListWatch { path: "/pods".to_owned(), floor: RevisionFloor::default() };
+    let count_events = |_: Value, last: Option<&u32>| match last {
+        None => Ok(0),
+        Some(2) => Err("the third event does not fit".to_owned()),
+        Some(events) => Ok(events + 1),
+    };
+    let reflector = Reflector::start_incremental(client(&[&master]), source, &Stopping::never(), count_events);
+    assert!(reflector.synced().await);
+    cluster.put("a");
+    cluster.put("a");
+    eventually("two events arrive", || reflector.get("ns/a").as_deref() == Some(&2)).await;
+    assert_eq!(cluster.lists(), 1);
+    cluster.put("a");
+    eventually("the list replaces the object", || reflector.get("ns/a").as_deref() == Some(&0)).await;
+    assert_eq!((cluster.lists(), reflector.snapshot().revision), (2, 4));
+}
+
+#[tokio::test]
 async fn frozen_master_causes_no_lost_change_and_no_relist() {
     let cluster = Cluster::default();
     cluster.put("a");
