@@ -165,6 +165,14 @@ BUILD_RELEASE := cargo build --release $(PROGRAMS)
 ifneq ($(and $(filter command,$(origin RELEASE)),$(filter-out 0 1,$(RELEASE))),)
 $(error RELEASE=$(RELEASE) is not understood: use RELEASE=1 for the release program, or omit it)
 endif
+# BENCH=regression compares with the program of the last release, so it measures the release program unless RELEASE=0.
+LAST_RELEASE := 413af1b
+ifeq ($(firstword $(BENCH)),regression)
+RELEASE := 1
+ifeq ($(findstring --beside,$(BENCH)),)
+override BENCH += --beside $(or $(BARQUE_RELEASED),$(error set BARQUE_RELEASED, or use BENCH="regression --beside PROGRAM"))/$(LAST_RELEASE)/barque.xz
+endif
+endif
 ifeq ($(RELEASE),1)
 BUILD_TESTED := $(BUILD_RELEASE)
 TESTED := $(TARGET)/release

@@ -20,6 +20,7 @@ mod plane;
 mod policies;
 mod preemption;
 mod rebalancing;
+mod regression;
 mod report;
 mod requests;
 mod results;
@@ -34,6 +35,7 @@ mod volumes;
 mod watches;
 mod writes;
 
+use std::ffi::OsStr;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
@@ -85,6 +87,8 @@ enum What {
     Cluster(With<cluster::Arguments>),
     /// The time until all pods of a Deployment are ready on real agents; beside Docker Swarm or a kubelet
     Rollout(With<rollout::Arguments>),
+    /// The main figures beside an earlier release, in about ten minutes; fails if one is clearly worse
+    Regression(regression::Arguments),
     /// Pods that take all memory, CPU, process ids or disk space beside masters; needs Docker and root
     Eviction(eviction::Arguments),
     /// Write the tables and plots from saved results
@@ -128,6 +132,12 @@ fn main() -> ExitCode {
     }
 }
 
+/// Runs the benchmark that a command line names.
+fn run_command(words: &[&OsStr]) -> Result<(), Error> {
+    let words = [OsStr::new("bench")].into_iter().chain(words.iter().copied());
+    dispatch(&Cli::try_parse_from(words).map_err(failed("parse a benchmark's flags"))?)
+}
+
 fn dispatch(cli: &Cli) -> Result<(), Error> {
     match &cli.what {
         Some(What::Requests(With { own, options })) => {
@@ -151,6 +161,7 @@ fn dispatch(cli: &Cli) -> Result<(), Error> {
         Some(What::Cluster(With { own, options })) => run(options, async |to| cluster::measure(options, own, to).await),
         Some(What::Rollout(With { own, options })) => run(options, async |to| rollout::measure(options, own, to).await),
         Some(What::Writes(arguments)) => writes::measure(arguments),
+        Some(What::Regression(arguments)) => regression::measure(arguments),
         Some(What::Eviction(arguments)) => eviction::measure(arguments),
         Some(What::Report(options)) => report::write(&Results::open(&options.out, options.append)?),
         Some(What::Footprint(arguments)) => footprint::measure(arguments),
