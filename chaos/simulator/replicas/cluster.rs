@@ -96,7 +96,7 @@ impl Cluster {
 
     /// Whether an object of a resource has this text.
     pub fn says(&self, resource: &str, text: &str) -> bool {
-        self.list(resource).iter().any(|stored| String::from_utf8_lossy(stored.object.bytes()).contains(text))
+        self.list(resource).iter().any(|stored| String::from_utf8_lossy(&stored.object.bytes()).contains(text))
     }
 
     /// The record of the only volume.

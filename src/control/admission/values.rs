@@ -24,7 +24,7 @@ pub(crate) fn definitions_of<'a>(state: &'a State, group: &'a str) -> impl Itera
 
 /// A stored object as a value.
 pub(crate) fn value_of(stored: &Stored) -> Option<Value> {
-    objects::json::parse(stored.content().ok()?.bytes()).ok()
+    objects::json::parse(&stored.content().ok()?.bytes()).ok()
 }
 
 /// A stored object as `T`, decoded once per revision. For the few objects that every request reads: policies, webhook

@@ -216,7 +216,9 @@ impl RequestContext {
     pub fn reply(&self, kind: &Kind, code: u16, stored: &Stored) -> Result<Response, Status> {
         let bytes = match self.form {
             Form::Object if !kind.is_served_as_stored() => object::shown(kind, stored)?.to_string().into(),
-            Form::Object if stored.revision.0 == 0 => stored.content().map_err(Status::internal)?.bytes().clone(),
+            Form::Object if stored.revision.0 == 0 => {
+                stored.content().map_err(Status::internal)?.bytes().into_owned().into()
+            }
             Form::Object => stored.to_json().map_err(Status::internal)?,
             Form::Metadata(version) => {
                 object::partial(version, &stored.to_value().map_err(Status::internal)?).to_string().into()

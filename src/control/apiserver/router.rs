@@ -484,7 +484,7 @@ fn stored_bytes(api: &Api, target: &Target) -> usize {
     if target.name.is_none() {
         return 0;
     }
-    api.store.shared().get(&target.key()).map_or(0, |stored| stored.object.bytes().len())
+    api.store.shared().get(&target.key()).map_or(0, |stored| stored.object.size())
 }
 
 fn verb(method: &Method, target: &Target, query: &Query) -> Result<Verb, Status> {

@@ -72,7 +72,8 @@ impl Details {
         if stored.meta().field("status.phase") != "Pending" {
             return None;
         }
-        let (created, rest) = std::str::from_utf8(stored.object.bytes().strip_prefix(PREFIX)?).ok()?.split_once('"')?;
+        let bytes = stored.object.bytes();
+        let (created, rest) = std::str::from_utf8(bytes.strip_prefix(PREFIX)?).ok()?.split_once('"')?;
         if rest.contains("Ready") || rest.contains("restartCount") {
             return None;
         }

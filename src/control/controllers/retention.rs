@@ -181,7 +181,7 @@ struct Metadata {
 /// When an event last occurred; one without a time counts as the oldest. That is never before its creation, although the
 /// clock of its source may say so.
 fn last_seen(event: &Stored, real_time: &RealTime, now: Timestamp) -> Timestamp {
-    let times: Times = serde_json::from_slice(event.object.bytes()).unwrap_or_default();
+    let times: Times = serde_json::from_slice(&event.object.bytes()).unwrap_or_default();
     let series = times.series.and_then(|series| series.last_observed_time);
     let read = |text: String| time::parse(&text).ok().map(|stamp| real_time.corrected(stamp, now));
     let reported = [series, times.last_timestamp, times.event_time].into_iter().flatten().find_map(read);

@@ -105,7 +105,7 @@ fn assert_valid(state: &State, transaction: &Transaction) {
         if matches!(kind.kind.as_str(), "Endpoints" | "EndpointSlice") {
             continue;
         }
-        let new: Value = serde_json::from_slice(object.bytes()).unwrap();
+        let new: Value = serde_json::from_slice(&object.bytes()).unwrap();
         let causes = match state.get(key) {
             None => objects::validation::create(kind, &new),
             // The object was replaced since it was read: the store refuses the transaction.
@@ -201,7 +201,7 @@ impl World {
     fn edit(&self, key: &Key, mutate: impl Fn(&mut Value)) {
         let kind = kind::by_resource(&key.resource).unwrap();
         let stored = Arc::clone(self.store.current().get(key).expect("there"));
-        let old: Value = serde_json::from_slice(stored.object.bytes()).unwrap();
+        let old: Value = serde_json::from_slice(&stored.object.bytes()).unwrap();
         let mut new = old.clone();
         mutate(&mut new);
         lifecycle::prepare_update(kind, &old, &mut new, None).unwrap();
@@ -224,13 +224,13 @@ impl World {
     }
 
     fn value(&self, key: &Key) -> Option<Value> {
-        self.store.current().get(key).map(|stored| serde_json::from_slice(stored.object.bytes()).unwrap())
+        self.store.current().get(key).map(|stored| serde_json::from_slice(&stored.object.bytes()).unwrap())
     }
 
     fn list(&self, resource: &str, namespace: &str) -> Vec<Value> {
         let state = self.store.current();
         let list = state.list_in(&resource.into(), namespace);
-        list.map(|stored| serde_json::from_slice(stored.object.bytes()).unwrap()).collect()
+        list.map(|stored| serde_json::from_slice(&stored.object.bytes()).unwrap()).collect()
     }
 
     fn live_pods(&self) -> Vec<Value> {
@@ -279,7 +279,7 @@ async fn until(store: &Store, what: &str, settled: impl Fn() -> bool) {
         let others = ["jobs.batch", "cronjobs.batch", "pods", "nodes", "namespaces", "events"];
         for resource in sets.into_iter().chain(others).chain(["certificatesigningrequests.certificates.k8s.io"]) {
             for stored in state.list(&resource.into()) {
-                eprintln!("{}", String::from_utf8_lossy(stored.object.bytes()));
+                eprintln!("{}", String::from_utf8_lossy(&stored.object.bytes()));
             }
         }
         panic!("not in time: {what}");
@@ -298,11 +298,11 @@ async fn agent(store: Store, nodes: Vec<String>, stopping: base::Stopping) {
             changes.borrow_and_update();
             let state = store.current();
             for stored in state.list(&"pods".into()) {
-                let mut pod: Value = serde_json::from_slice(stored.object.bytes()).unwrap();
+                let mut pod: Value = serde_json::from_slice(&stored.object.bytes()).unwrap();
                 let bound = pod["spec"]["nodeName"].as_str().map(str::to_owned);
                 let lost = |name: &str| {
                     let node = state.get(&Key::new("nodes", "", name));
-                    node.is_none_or(|node| String::from_utf8_lossy(node.object.bytes()).contains("\"Unknown\""))
+                    node.is_none_or(|node| String::from_utf8_lossy(&node.object.bytes()).contains("\"Unknown\""))
                 };
                 let change = match bound {
                     None => {

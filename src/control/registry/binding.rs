@@ -31,7 +31,8 @@ impl Draft {
     pub fn bind(&mut self, stored: &Stored, node: &str, node_uid: &str, now: Timestamp) -> Result<(), Error> {
         let spec = Map::from_iter([("nodeName".to_owned(), json!(node))]);
         let pod = stored.content()?;
-        let parts = Parts::of(&pod)?;
+        let bytes = pod.bytes();
+        let parts = Parts::of(&pod.meta, &bytes)?;
         let mut status = parts.status()?;
         set_condition(&mut status, scheduled(), stored.meta().generation, now);
         set_nominated(&mut status, None);
@@ -85,7 +86,8 @@ impl Draft {
         mutate: impl FnOnce(&mut Value),
     ) -> Result<(), Error> {
         let pod = stored.content()?;
-        let parts = Parts::of(&pod)?;
+        let bytes = pod.bytes();
+        let parts = Parts::of(&pod.meta, &bytes)?;
         let old = parts.status()?;
         let mut status = old.clone();
         mutate(&mut status);

@@ -340,7 +340,8 @@ fn canonical_form(stored: &Stored) -> Result<(Arc<Kind>, Value, ManagedFields), 
 /// # Errors
 /// [`Error::Object`] when its bytes are damaged.
 pub fn value_of(stored: &Stored) -> Result<Value, Error> {
-    objects::json::parse(stored.content()?.bytes()).map_err(|error| objects::Error::Malformed(error.to_string()).into())
+    objects::json::parse(&stored.content()?.bytes())
+        .map_err(|error| objects::Error::Malformed(error.to_string()).into())
 }
 
 /// The kind of a stored object; that of a custom resource is derived from the object itself.

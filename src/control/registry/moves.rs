@@ -23,7 +23,7 @@ const RETRY_AFTER_FAILURE: SignedDuration = SignedDuration::from_mins(1);
 
 /// The mark of a pod. A pod without one is not decoded.
 pub fn mark_of(pod: &Stored) -> Option<Mark> {
-    if !mentions(pod, Mark::CONDITION) {
+    if !mentions(&pod.object.bytes(), Mark::CONDITION) {
         return None;
     }
     Mark::of(&*pod.typed::<Pod>().ok()?)
@@ -49,14 +49,15 @@ pub fn is_surge(state: &State, pod: &Stored) -> bool {
     is_running && is_sibling && mark_of(replaced).is_some_and(|mark| mark.is_active())
 }
 
-fn mentions(object: &Stored, text: &str) -> bool {
-    std::str::from_utf8(object.object.bytes()).is_ok_and(|json| json.contains(text))
+fn mentions(json: &[u8], text: &str) -> bool {
+    std::str::from_utf8(json).is_ok_and(|json| json.contains(text))
 }
 
 fn annotation(pod: &Stored, key: &str) -> Option<String> {
     // Keys are sorted, so annotations begin the metadata. Most pods have none, and are not searched.
     const WITHOUT_ANNOTATIONS: &[u8] = br#"{"apiVersion":"v1","kind":"Pod","metadata":{"creationTimestamp""#;
-    if pod.object.bytes().starts_with(WITHOUT_ANNOTATIONS) || !mentions(pod, key) {
+    let bytes = pod.object.bytes();
+    if bytes.starts_with(WITHOUT_ANNOTATIONS) || !mentions(&bytes, key) {
         return None;
     }
     annotations::value(&pod.typed::<Pod>().ok()?.metadata, key).map(str::to_owned)

@@ -48,7 +48,7 @@ pub fn forget_revision(value: &mut Value) {
 /// Drops the managed fields of an object that is too large, as upstream does. Server-side apply depends on them, and fails
 /// instead.
 pub fn shrink_to_limit(writer: &dyn Writer, object: Arc<Object>) -> Arc<Object> {
-    if object.bytes().len() <= store::OBJECT_BYTES_MAX || writer.is_apply() {
+    if object.size() <= store::OBJECT_BYTES_MAX || writer.is_apply() {
         return object;
     }
     object.without_managed_fields().map_or(object, Arc::new)

@@ -378,7 +378,7 @@ fn was_created_again(view: &Inspector<'_>, entry: &Entry) -> bool {
 
 /// Returns the diff of an entry, or one line that says why there is none. Subtracts the objects' size from `bytes_left`.
 fn diff_of(view: &Inspector<'_>, entry: &Entry, bytes_left: &mut usize) -> Vec<String> {
-    let bytes: usize = entry.before.iter().chain(&entry.after).map(|object| object.bytes().len()).sum();
+    let bytes: usize = entry.before.iter().chain(&entry.after).map(|object| object.size()).sum();
     if bytes > *bytes_left {
         return vec!["… (not shown: ask for fewer changes)".to_owned()];
     }

@@ -1,15 +1,19 @@
 //! Stored objects: canonical JSON bytes with indexed metadata.
 //!
 //! The bytes do not contain `metadata.resourceVersion`, which only the replicated state machine knows. It is inserted
-//! when an object is sent, so that GET and LIST copy bytes and parse nothing.
+//! when an object is sent, so that GET and LIST copy bytes and parse nothing. In memory, an object may share most of
+//! its bytes with a similar one (`object/body.rs`).
 
+mod body;
 mod cached_hash;
+mod delta;
 mod field_values;
 mod list_item;
 mod parts;
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, Serializer};
@@ -18,6 +22,7 @@ use serde_json::Value;
 pub use field_values::FieldValues;
 pub use parts::Parts;
 
+use self::body::Body;
 use self::cached_hash::CachedHash;
 use crate::{Error, Kind};
 
@@ -130,7 +135,7 @@ pub struct Object {
     /// Metadata that can be read without parsing the bytes.
     pub meta: IndexedMeta,
     /// Canonical JSON; of a sealed object the number of its data key and the encrypted content.
-    bytes: Bytes,
+    body: Body,
     /// Offset after `"metadata":{`, where the resource version is inserted; 0 of a sealed object.
     splice: u32,
     #[serde(skip)]
@@ -203,40 +208,61 @@ impl Object {
         out.push(b'}');
         let splice = u32::try_from(splice).map_err(|_| Error::Malformed("over 4 GiB".into()))?;
         // A copy, because the spare capacity of the buffer would stay in memory as long as the object.
-        Ok(Self { meta, bytes: Bytes::copy_from_slice(&out), splice, hash: CachedHash::default() })
+        Ok(Self { meta, body: Body::Whole(Bytes::copy_from_slice(&out)), splice, hash: CachedHash::default() })
     }
 
     /// A copy with another name and uid, which need no escapes. Cheaper than serializing it again. `None` unless the object
     /// has a namespace, and both keep their lengths.
     pub fn renamed(&self, name: &str, uid: &str) -> Option<Self> {
-        let text = std::str::from_utf8(&self.bytes).ok()?;
+        let mut bytes = self.bytes().into_owned();
+        let text = std::str::from_utf8(&bytes).ok()?;
         // Keys are sorted: the uid ends the metadata, and the namespace follows the name.
         let uid_at = text.find(&*self.meta.uid)?;
         let name_end = text[..uid_at].rfind(r#"","namespace":""#)?;
         let name_at = name_end.checked_sub(name.len())?;
-        let follows = |at: usize, key: &str| self.bytes[..at].ends_with(key.as_bytes());
+        let follows = |at: usize, key: &str| bytes[..at].ends_with(key.as_bytes());
         if !follows(name_at, r#""name":""#) || !follows(uid_at, r#""uid":""#) || uid.len() != self.meta.uid.len() {
             return None;
         }
-        let mut bytes = self.bytes.to_vec();
         bytes[name_at..name_end].copy_from_slice(name.as_bytes());
         bytes[uid_at..uid_at + uid.len()].copy_from_slice(uid.as_bytes());
         let mut meta = self.meta.clone();
         meta.uid = uid.into();
-        Some(Self { meta, bytes: bytes.into(), splice: self.splice, hash: CachedHash::default() })
+        Some(Self { meta, body: Body::Whole(bytes.into()), splice: self.splice, hash: CachedHash::default() })
     }
 
     /// The same object without its managed fields; `None` if it has none, or is sealed.
     pub fn without_managed_fields(&self) -> Option<Self> {
-        let mut value = crate::json::parse(&self.bytes).ok()?;
+        let mut value = crate::json::parse(&self.bytes()).ok()?;
         crate::managed_fields::remove(&mut value)?;
         let members = value.as_object()?.iter().map(|(key, value)| (key.as_str(), value));
         Self::assemble(self.meta.clone(), members, |out, _, member| serde_json::to_writer(out, member)).ok()
     }
 
     /// The stored bytes: canonical JSON without a resource version, unless the object [is sealed](Self::is_sealed).
-    pub fn bytes(&self) -> &Bytes {
-        &self.bytes
+    /// Shared bytes are assembled by each call.
+    pub fn bytes(&self) -> Cow<'_, [u8]> {
+        self.body.bytes()
+    }
+
+    /// The number of [stored bytes](Self::bytes).
+    pub fn size(&self) -> usize {
+        self.body.size()
+    }
+
+    /// The bytes that the object keeps in memory, without those that it takes from a base.
+    pub fn unshared_size(&self) -> usize {
+        self.body.unshared_size()
+    }
+
+    /// An equal object that keeps only its difference from `base`, and keeps `base` in memory. `None` if that saves less
+    /// than half of its bytes, if it is sealed, or if either of the two has a base already.
+    pub fn sharing_bytes_with(&self, base: &Arc<Self>) -> Option<Self> {
+        if self.is_sealed() {
+            return None;
+        }
+        let body = self.body.as_delta(base)?;
+        Some(Self { meta: self.meta.clone(), body, splice: self.splice, hash: self.hash.for_equal_object() })
     }
 
     /// Whether the content is sealed. Only the indexed metadata can be read then.
@@ -249,20 +275,21 @@ impl Object {
         if !self.is_sealed() {
             return None;
         }
+        let Body::Whole(bytes) = &self.body else { return None };
         // No key opens content that is too short.
-        let (number, text) = self.bytes.split_first_chunk().unwrap_or((&[0; 4], &[]));
+        let (number, text) = bytes.split_first_chunk().unwrap_or((&[0; 4], &[]));
         Some((u32::from_be_bytes(*number), text))
     }
 
     /// The same object with its content sealed.
     pub fn under_seal(&self, number: u32, text: &[u8]) -> Self {
-        let bytes = [&number.to_be_bytes()[..], text].concat().into();
-        Self { meta: self.meta.clone(), bytes, splice: 0, hash: CachedHash::default() }
+        let body = Body::Whole([&number.to_be_bytes()[..], text].concat().into());
+        Self { meta: self.meta.clone(), body, splice: 0, hash: CachedHash::default() }
     }
 
     /// The content to be sealed, of an object that is not sealed.
     pub fn content(&self) -> Vec<u8> {
-        [&self.splice.to_be_bytes()[..], &self.bytes[..]].concat()
+        [&self.splice.to_be_bytes()[..], &self.bytes()[..]].concat()
     }
 
     /// The same object with its opened content.
@@ -277,7 +304,7 @@ impl Object {
         }
         Ok(Self {
             meta: self.meta.clone(),
-            bytes: Bytes::from(content).slice(size_of::<u32>()..),
+            body: Body::Whole(Bytes::from(content).slice(size_of::<u32>()..)),
             splice,
             hash: CachedHash::default(),
         })
@@ -285,16 +312,12 @@ impl Object {
 
     /// Appends the object as JSON with `metadata.resourceVersion`.
     pub fn write_json(&self, revision: u64, out: &mut BytesMut) {
-        out.reserve(self.bytes.len() + REVISION_BYTES);
-        out.put_slice(&self.bytes[..self.splice as usize]);
-        self.write_from_revision(revision, self.bytes.len(), out);
-    }
-
-    /// Appends the resource version and the stored bytes that follow it, up to the offset `end`.
-    fn write_from_revision(&self, revision: u64, end: usize, out: &mut BytesMut) {
-        // Writing to memory cannot fail.
-        let _ = write!(out, "\"resourceVersion\":\"{revision}\",");
-        out.put_slice(&self.bytes[self.splice as usize..end]);
+        let bytes = self.bytes();
+        let (head, tail) = bytes.split_at(self.splice as usize);
+        out.reserve(bytes.len() + REVISION_BYTES);
+        out.put_slice(head);
+        write_revision(revision, out);
+        out.put_slice(tail);
     }
 
     /// The object as JSON with `metadata.resourceVersion`.
@@ -309,10 +332,16 @@ impl Object {
     /// # Errors
     /// [`Error::Malformed`] when the stored bytes are damaged.
     pub fn to_value(&self, revision: u64) -> Result<Value, Error> {
-        let mut value = crate::json::parse(&self.bytes).map_err(malformed)?;
+        let mut value = crate::json::parse(&self.bytes()).map_err(malformed)?;
         value["metadata"]["resourceVersion"] = Value::String(revision.to_string());
         Ok(value)
     }
+}
+
+/// Appends the member `resourceVersion`, with a comma.
+fn write_revision(revision: u64, out: &mut BytesMut) {
+    // Writing to memory cannot fail.
+    let _ = write!(out, "\"resourceVersion\":\"{revision}\",");
 }
 
 fn malformed(error: serde_json::Error) -> Error {
@@ -370,6 +399,21 @@ mod tests {
         assert_eq!(first.renamed("web-b", "222"), Some(pod("web-b", "222")));
         assert_eq!(first.renamed("web-bb", "222"), None);
         assert_eq!(first.renamed("web-b", "22"), None);
+    }
+
+    #[test]
+    fn only_whole_and_similar_objects_share_their_bytes() {
+        let pod = |name: &str, spec: &str| {
+            let value = json!({"metadata": {"name": name, "uid": "u"}, "spec": spec.repeat(100)});
+            Arc::new(Object::new(kind::by_kind("v1", "Pod").unwrap(), &value).unwrap())
+        };
+        let base = pod("a", "same");
+        let shared = Arc::new(pod("b", "same").sharing_bytes_with(&base).unwrap());
+        assert_eq!(shared, pod("b", "same"));
+        assert_ne!(shared, pod("c", "same"));
+        assert_eq!(pod("c", "else").sharing_bytes_with(&base), None);
+        assert_eq!(pod("c", "same").sharing_bytes_with(&shared), None);
+        assert_eq!(base.under_seal(1, &base.bytes()).sharing_bytes_with(&base), None);
     }
 
     #[test]

@@ -100,7 +100,7 @@ pub fn read_record(record: &Object) -> Result<(String, Timestamp), Error> {
 }
 
 fn value_of(record: &Object) -> Result<Value, Error> {
-    serde_json::from_slice(record.bytes()).map_err(|error| Error::Malformed(error.to_string()))
+    serde_json::from_slice(&record.bytes()).map_err(|error| Error::Malformed(error.to_string()))
 }
 
 fn kind() -> Kind {

@@ -12,11 +12,11 @@ use crate::{Error, Object, json};
 /// [`Error::Untyped`] when the bytes do not decode as `T`. For Secrets it contains only the position, because the
 /// decoder's message may quote a value.
 pub fn typed<T: View>(object: &Object) -> Result<T, Error> {
-    views::from_bytes(object.bytes()).map_err(|error| untyped(object, std::any::type_name::<T>(), &error))
+    views::from_bytes(&object.bytes()).map_err(|error| untyped(object, std::any::type_name::<T>(), &error))
 }
 
 fn untyped(object: &Object, view: &'static str, error: &serde_json::Error) -> Error {
-    let head = json::parse(object.bytes()).unwrap_or_default();
+    let head = json::parse(&object.bytes()).unwrap_or_default();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or("").to_owned();
     let (namespace, name) = (text(&head["metadata"]["namespace"]), text(&head["metadata"]["name"]));
     Error::Untyped {

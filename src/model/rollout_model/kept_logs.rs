@@ -54,7 +54,7 @@ impl KeptLogs {
 
     /// Decodes a record; `None` if it is damaged.
     pub fn read(record: &Object) -> Option<Self> {
-        serde_json::from_slice::<Record>(record.bytes()).ok().map(|record| record.spec)
+        serde_json::from_slice::<Record>(&record.bytes()).ok().map(|record| record.spec)
     }
 
     /// Encodes the record of a Deployment.

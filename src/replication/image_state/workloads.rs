@@ -82,7 +82,7 @@ fn workload(in_namespace: &Stored, kind: &str, name: &str) -> Workload {
 /// Rules out most objects without decoding them: every spelling of a name has the last part of its path.
 fn may_name(stored: &Stored, name: &Reference) -> bool {
     let last_part = name.repository().rsplit('/').next().unwrap_or_default();
-    std::str::from_utf8(stored.object.bytes()).is_ok_and(|json| json.contains(last_part))
+    std::str::from_utf8(&stored.object.bytes()).is_ok_and(|json| json.contains(last_part))
 }
 
 fn template_names(workload: &Stored, name: &Reference) -> bool {

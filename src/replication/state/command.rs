@@ -152,7 +152,7 @@ impl Transaction {
             .changes
             .iter()
             .map(|change| match change {
-                Change::Put { object, .. } | Change::Rewrite { object, .. } => object.bytes().len() + 256,
+                Change::Put { object, .. } | Change::Rewrite { object, .. } => object.size() + 256,
                 Change::Delete { .. } => 128,
             })
             .sum();

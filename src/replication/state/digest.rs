@@ -27,7 +27,7 @@ impl Sum {
 
 /// Stands for an object in an item. The objects, the history and the journal share each version, which is hashed once.
 pub(crate) fn of_object(object: &Object) -> u64 {
-    object.cached_hash(|object| hash_with_buffer(object, object.bytes().len() + ITEM_BYTES))
+    object.cached_hash(|object| hash_with_buffer(object, object.size() + ITEM_BYTES))
 }
 
 /// Whether an object in memory still has the hash that it had when it was stored.

@@ -45,10 +45,10 @@ impl Event {
         &self.current.key
     }
 
-    /// Size of the event for the bound on history: the bytes that only history keeps in memory, and the overhead of a
-    /// row.
+    /// Size of the event for the bound on history: the size of the version that only history keeps, and the overhead of
+    /// a row.
     pub(crate) fn weight(&self) -> u64 {
-        let kept = self.previous.as_ref().map_or(0, |previous| previous.object.bytes().len());
+        let kept = self.previous.as_ref().map_or(0, |previous| previous.object.size());
         kept as u64 + 256
     }
 }

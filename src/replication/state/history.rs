@@ -20,6 +20,7 @@ use crate::event::{Event, EventKind};
 use crate::journal::Note;
 use crate::retained::{Events, Retained};
 use crate::rows::{self, ObjectRow};
+use crate::sharing::Bases;
 use crate::state::Objects;
 use crate::{Error, Revision, Row, Stored, Table, Write, command, level};
 
@@ -234,6 +235,7 @@ impl History {
     pub fn load(
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         objects: &Objects,
+        bases: &mut Bases,
         sealer: Option<&Arc<dyn Sealer>>,
     ) -> Result<(Self, Notes), Error> {
         let (mut history, mut notes) = (Self::default(), Vec::new());
@@ -247,7 +249,10 @@ impl History {
                 key.as_slice().try_into().map(u64::from_be_bytes).map_err(|_| damaged("its key is short"))?;
             let revision = Revision(revision);
             let (row, note) = HistoryRow::decode(&value)?;
-            let previous = row.previous.map(|row| Arc::new(row.into_stored().with_sealer(sealer)));
+            let previous = row.previous.map(|mut previous| {
+                previous.object = bases.share(&previous.key, previous.object);
+                Arc::new(previous.into_stored().with_sealer(sealer))
+            });
             let after = newer.get(&row.key).cloned().unwrap_or_else(|| objects.get(&row.key).cloned());
             let (kind, current) = match (row.deleted, &previous, after) {
                 (true, Some(last), _) => (EventKind::Deleted, Arc::new(last.at(revision))),

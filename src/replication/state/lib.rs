@@ -18,6 +18,7 @@ mod requests;
 mod retained;
 pub mod rows;
 pub mod scrub;
+mod sharing;
 mod sizes;
 mod state;
 pub mod stored;

@@ -108,7 +108,7 @@ impl State {
 /// Size of an object.
 fn size(object: &Object) -> u64 {
     let entries = (object.meta.labels.len() + object.meta.finalizers.len()).saturating_sub(ENTRIES_INCLUDED);
-    object.bytes().len() as u64 + PLACE_BYTES + entries as u64 * ENTRY_BYTES
+    object.size() as u64 + PLACE_BYTES + entries as u64 * ENTRY_BYTES
 }
 
 /// Size of the object after a change.

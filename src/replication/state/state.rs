@@ -23,6 +23,7 @@ use crate::index::Index;
 use crate::journal::{self, Journal};
 use crate::requests::{Answer, Requests};
 use crate::rows::{self, ObjectRow, Row, Table, Write};
+use crate::sharing::Bases;
 use crate::sizes::Sizes;
 use crate::visits::Visits;
 use crate::{Error, Revision, Stored};
@@ -63,6 +64,8 @@ pub struct State {
     retention: Retention,
     /// Opens sealed objects on this master. Not replicated, and no rule of `apply` depends on it.
     sealer: Option<Arc<dyn Sealer>>,
+    /// Not replicated, and only for `apply`. Readers' copies lack it, so that it is changed in place.
+    bases: Bases,
 }
 
 /// Result of applying one entry.
@@ -111,6 +114,7 @@ impl State {
             level,
             retention,
             sealer,
+            bases: _,
         } = self;
         Self {
             objects: objects.clone(),
@@ -127,6 +131,7 @@ impl State {
             level: *level,
             retention: *retention,
             sealer: sealer.clone(),
+            bases: Bases::default(),
         }
     }
 
@@ -517,9 +522,10 @@ impl State {
     }
 
     /// Stores an object, in memory and on disk.
-    fn store(&mut self, key: &Arc<Key>, stored: Stored, applied: &mut Applied) -> Result<Arc<Stored>, Error> {
-        let stored = Arc::new(stored.with_sealer(self.sealer.as_ref()));
+    fn store(&mut self, key: &Arc<Key>, mut stored: Stored, applied: &mut Applied) -> Result<Arc<Stored>, Error> {
         let value = ObjectRow::of(&stored).encode()?;
+        stored.object = self.bases.share(key, stored.object);
+        let stored = Arc::new(stored.with_sealer(self.sealer.as_ref()));
         applied.writes.push(Write::Put(Row { table: Table::Objects, key: rows::object_key(&stored.key), value }));
         self.learn(&stored)?;
         self.objects_sum.add(&ObjectRow::content(&stored));
@@ -613,6 +619,7 @@ impl State {
                     let mut stored = command::decode::<ObjectRow>("an object row", &row.value)?.into_stored();
                     let (key, _) = state.locate(&stored.key);
                     stored.key = Key::clone(&key);
+                    stored.object = state.bases.share(&key, stored.object);
                     let stored = stored.with_sealer(state.sealer.as_ref());
                     state.learn(&stored)?;
                     state.objects_sum.add(&ObjectRow::content(&stored));
@@ -628,7 +635,7 @@ impl State {
                 }
             }
         }
-        let (history, notes) = History::load(history, &state.objects, state.sealer.as_ref())?;
+        let (history, notes) = History::load(history, &state.objects, &mut state.bases, state.sealer.as_ref())?;
         state.history = history;
         state.history.compacted = compacted;
         state.journal = Journal::load(entries, notes.into_iter().rev(), compacted)?;
@@ -648,7 +655,7 @@ fn link(chain: &[u8; 32], kind: EventKind, current: &Stored) -> [u8; 32] {
     }]);
     hash.update(&current.revision.0.to_be_bytes());
     hash.update(&rows::object_key(&current.key));
-    hash.update(current.object.bytes());
+    hash.update(&current.object.bytes());
     let mut linked = [0; digest::SHA256_OUTPUT_LEN];
     linked.copy_from_slice(hash.finish().as_ref());
     linked

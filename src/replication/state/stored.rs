@@ -136,7 +136,7 @@ impl Stored {
             return Ok(view);
         }
         let view: Arc<T> = Arc::new(self.decode()?);
-        self.views.keep_briefly(Arc::clone(&view), self.object.bytes().len());
+        self.views.keep_briefly(Arc::clone(&view), self.object.size());
         Ok(view)
     }
 

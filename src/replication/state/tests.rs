@@ -244,7 +244,7 @@ fn tracked_size_equals_a_recount() {
     let resources = ["configmaps", "secrets"].map(Resource::from);
     let recount = |state: &State| -> u64 {
         let objects = resources.iter().flat_map(|resource| state.list(resource));
-        objects.map(|stored| stored.object.bytes().len() as u64 + PLACE_BYTES).sum()
+        objects.map(|stored| stored.object.size() as u64 + PLACE_BYTES).sum()
     };
     for seed in 1..=20_u64 {
         let mut drawn = seed;
@@ -398,7 +398,7 @@ fn many_labels_count_for_more_than_their_bytes() {
     for (labels, overhead) in [(16, PLACE_BYTES), (116, PLACE_BYTES + 3200)] {
         let mut labeled = Object::clone(&object("a", ""));
         labeled.meta.labels = vec![("key".into(), "value".into()); labels];
-        let expected = labeled.bytes().len() as u64 + overhead;
+        let expected = labeled.size() as u64 + overhead;
         assert_eq!(State::default().bytes_after(&[Change::Put { key: key("a"), object: Arc::new(labeled) }]), expected);
     }
 }

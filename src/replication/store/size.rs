@@ -42,7 +42,7 @@ pub fn check_system_object(object: &Object, old: Option<&Object>) -> Result<(), 
 
 /// Checks the size of each object of a transaction. `state` is only called for an object above [`OBJECT_BYTES_MAX`].
 pub(crate) fn check_objects(transaction: &Transaction, state: impl Fn() -> State) -> Result<(), Error> {
-    let is_oversize = |object: &Object| object.bytes().len() > OBJECT_BYTES_MAX;
+    let is_oversize = |object: &Object| object.size() > OBJECT_BYTES_MAX;
     for change in &transaction.changes {
         if let Change::Put { key, object } | Change::Rewrite { key, object } = change
             && is_oversize(object)
@@ -64,7 +64,7 @@ pub(crate) fn check_objects(transaction: &Transaction, state: impl Fn() -> State
 /// Checks an object that may use this many reserves. A terminating one may use all, and any one may keep its size.
 fn check_object(object: &Object, old: Option<&Object>, reserves: usize) -> Result<(), Error> {
     let max = OBJECT_BYTES_MAX + RESERVE_BYTES * if object.meta.deleting { 3 } else { reserves };
-    within(object.bytes().len(), max.max(old.map_or(0, |old| old.bytes().len())))
+    within(object.size(), max.max(old.map_or(0, |old| old.size())))
 }
 
 fn within(size: usize, max: usize) -> Result<(), Error> {
@@ -89,7 +89,7 @@ mod tests {
         if is_deleting {
             value["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         }
-        value["data"]["a"] = json!("x".repeat(bytes - Object::new(kind, &value).unwrap().bytes().len()));
+        value["data"]["a"] = json!("x".repeat(bytes - Object::new(kind, &value).unwrap().size()));
         Change::Put { key: Key::new("configmaps", "d", name), object: Arc::new(Object::new(kind, &value).unwrap()) }
     }
 

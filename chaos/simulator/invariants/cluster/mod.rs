@@ -53,12 +53,12 @@ impl Cluster {
             }
             while let Some(event) = events.next_if(|event| committed.revisions.contains(&event.revision())) {
                 let (by, bytes) = (&transaction.origin, event.current.object.bytes());
-                trace::hash(bytes);
+                trace::hash(&bytes);
                 trace::print(Detail::Writes, None, format_args!("{:?} {} by {by:?}", event.kind, event.key()));
                 if event.current.object.is_sealed() || event.key().resource.as_str() == "events" {
                     continue;
                 }
-                let object = serde_json::from_slice(bytes).map_err(|error| violation("unreadable-record", error))?;
+                let object = serde_json::from_slice(&bytes).map_err(|error| violation("unreadable-record", error))?;
                 self.record(by, &object, event.kind == EventKind::Deleted)?;
             }
         }

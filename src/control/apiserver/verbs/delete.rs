@@ -80,7 +80,7 @@ async fn delete_all(
     let mut running = FuturesUnordered::new();
     let mut running_bytes = 0;
     for stored in selected {
-        let bytes = stored.object.bytes().len();
+        let bytes = stored.object.size();
         running_bytes += bytes;
         running.push(async move { delete_selected(context, target, options, &stored).await.map(|()| bytes) });
         while (running.len() >= CONCURRENT || running_bytes >= CONCURRENT_BYTES)

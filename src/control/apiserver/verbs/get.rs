@@ -17,7 +17,7 @@ pub async fn get(context: &RequestContext, target: &Target) -> Result<Response, 
     let state = revision::state(context, revision::of_get(&context.query)?, &key.resource).await?;
     let mut stored = state.get(&key).cloned().ok_or_else(|| target.not_found())?;
     drop(state);
-    let bytes = stored.object.bytes().len();
+    let bytes = stored.object.size();
     // Most objects are small. Charging only their response halves the updates of the counters that all threads share.
     let _reservation = if context.memory.fits_unreserved(bytes) {
         None

@@ -87,7 +87,7 @@ struct Selected {
 
 impl Selected {
     fn push(&mut self, stored: &Arc<Stored>) {
-        let bytes = stored.object.bytes().len() + ITEM_OVERHEAD_BYTES;
+        let bytes = stored.object.size() + ITEM_OVERHEAD_BYTES;
         self.total_bytes += bytes;
         self.largest_bytes = self.largest_bytes.max(bytes);
         self.objects.push(Arc::clone(stored));

@@ -582,7 +582,7 @@ fn type_of(kind: EventKind) -> &'static str {
 
 /// Enough space for the line of an object that is sent as it is stored.
 fn line_bytes(stored: &Stored) -> usize {
-    stored.object.bytes().len() + LINE_OVERHEAD_BYTES
+    stored.object.size() + LINE_OVERHEAD_BYTES
 }
 
 fn put_head(out: &mut BytesMut, ty: &str) {

@@ -164,7 +164,7 @@ fn of_floating_address(Record { spec, status }: Record) -> Vec<Relation> {
 pub(crate) fn claims_of(pod: &Stored) -> Vec<UsedClaim> {
     // Most pods have none, and a search of the JSON is much faster than decoding it.
     let may_have = |json: &str| json.contains("\"persistentVolumeClaim\"") || json.contains("\"ephemeral\"");
-    if !std::str::from_utf8(pod.object.bytes()).is_ok_and(may_have) {
+    if !std::str::from_utf8(&pod.object.bytes()).is_ok_and(may_have) {
         return Vec::new();
     }
     pod.typed::<Pod>().map(|pod| placement::claims::of_pod(&pod).collect()).unwrap_or_default()

@@ -295,7 +295,7 @@ async fn topology_hints_cost_the_same_in_a_larger_cluster() {
         let mut count = 0;
         for name in ["app-1", "app-2"] {
             for slice in state.find(&resource, "default", Term::Label("kubernetes.io/service-name", name)) {
-                count += String::from_utf8_lossy(slice.object.bytes()).matches("forZones").count();
+                count += String::from_utf8_lossy(&slice.object.bytes()).matches("forZones").count();
             }
         }
         count

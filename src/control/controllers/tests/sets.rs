@@ -174,7 +174,7 @@ async fn no_node_ever_has_two_pods_of_a_daemon_set() {
             break;
         }
         for event in events {
-            let pod: Value = serde_json::from_slice(event.current.object.bytes()).unwrap();
+            let pod: Value = serde_json::from_slice(&event.current.object.bytes()).unwrap();
             let node = pod.pointer(TIE).cloned().unwrap();
             match event.kind {
                 EventKind::Created => {

@@ -73,7 +73,7 @@ fn driver() -> Value {
 
 /// Searches the JSON, which is much faster than decoding a Node at each of its changes.
 fn has_drbd(node: &Stored) -> bool {
-    std::str::from_utf8(node.object.bytes()).is_ok_and(|json| json.contains(replicas::DRBD))
+    std::str::from_utf8(&node.object.bytes()).is_ok_and(|json| json.contains(replicas::DRBD))
 }
 
 fn keys() -> [Key; 3] {

@@ -60,7 +60,7 @@ struct CacheKey {
 
 impl Cache {
     fn add(&mut self, key: CacheKey, object: Arc<Stored>) {
-        let weight = |object: &Stored| object.object.bytes().len() + OVERHEAD_BYTES;
+        let weight = |object: &Stored| object.object.size() + OVERHEAD_BYTES;
         self.bytes += weight(&object);
         if let Some(before) = self.objects.insert(key.clone(), object) {
             self.bytes -= weight(&before);
@@ -225,7 +225,7 @@ impl Conversions {
             let mut bytes = 0;
             let fits = rest.iter().take_while(|at| {
                 let first = bytes == 0;
-                bytes += objects[**at].object.bytes().len();
+                bytes += objects[**at].object.size();
                 first || bytes <= REVIEW_BYTES_MAX
             });
             let (batch, left) = rest.split_at(fits.count());
@@ -296,7 +296,7 @@ fn version_of(stored: &Stored) -> Result<String, Status> {
     struct Head {
         api_version: String,
     }
-    serde_json::from_slice(stored.object.bytes()).map(|head: Head| head.api_version).map_err(Status::internal)
+    serde_json::from_slice(&stored.object.bytes()).map(|head: Head| head.api_version).map_err(Status::internal)
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ fn next_batch(state: &State, namespace: &str, notes: &[(Note, i64)]) -> (Batch, 
         }
         let key = note.key();
         let known = state.get(&key);
-        let value = known.and_then(|stored| objects::json::parse(stored.object.bytes()).ok());
+        let value = known.and_then(|stored| objects::json::parse(&stored.object.bytes()).ok());
         // Without managed fields: no client applies these, and tracking would slow the creation of every pod.
         let object = if let Some(value) = value {
             let mut event = note.event(Some(&value), *times, now, "");
@@ -185,7 +185,7 @@ mod tests {
         let mut counts: Vec<i64> = store
             .current()
             .list(&"events".into())
-            .map(|stored| serde_json::from_slice::<Value>(stored.object.bytes()).unwrap()["count"].as_i64().unwrap())
+            .map(|stored| serde_json::from_slice::<Value>(&stored.object.bytes()).unwrap()["count"].as_i64().unwrap())
             .collect();
         counts.sort();
         assert_eq!(counts, [2, 4, 6]);

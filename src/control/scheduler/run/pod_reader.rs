@@ -48,7 +48,8 @@ struct Replica {
 
 impl Replica {
     fn of(stored: &Stored, template: &Arc<Template>) -> Option<Self> {
-        let text = std::str::from_utf8(stored.object.bytes()).ok()?;
+        let bytes = stored.object.bytes();
+        let text = std::str::from_utf8(&bytes).ok()?;
         // Keys are sorted. A match within the metadata only makes the tail longer.
         let start = text.find(r#","spec":{"#)?;
         let tail = text.as_bytes()[start..].to_vec();
@@ -161,7 +162,8 @@ struct RawContainerStatus<'a> {
 /// Bytes that are equal only for pods with equal templates. `None` for a pod that has to be decoded: one with claims,
 /// scheduling gates, a pending resize, or the condition that it is not scheduled.
 fn fingerprint(stored: &Stored) -> Option<Vec<u8>> {
-    let RawPod { mut spec, status } = serde_json::from_slice(stored.object.bytes()).ok()?;
+    let bytes = stored.object.bytes();
+    let RawPod { mut spec, status } = serde_json::from_slice(&bytes).ok()?;
     let has_claims = take_list(&mut spec, "volumes")?
         .iter()
         .any(|volume| volume.contains_key("persistentVolumeClaim") || volume.contains_key("ephemeral"));

@@ -52,7 +52,7 @@ pub(super) async fn until(store: &Store, what: &str, settled: impl Fn(&Value) ->
             changes.borrow_and_update();
             let state = store.current();
             let pods: Vec<Value> =
-                state.list(&"pods".into()).map(|pod| serde_json::from_slice(pod.object.bytes()).unwrap()).collect();
+                state.list(&"pods".into()).map(|pod| serde_json::from_slice(&pod.object.bytes()).unwrap()).collect();
             if pods.iter().all(&settled) {
                 return pods;
             }

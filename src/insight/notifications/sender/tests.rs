@@ -418,7 +418,7 @@ async fn urls_are_encrypted_again_when_the_keys_are_replaced() {
     let site = Site::enabled().await;
     let next = new_seal();
     let object = crate::resealed_settings(&site.store.current(), &site.seal, &next).unwrap().unwrap();
-    assert!(!String::from_utf8_lossy(object.bytes()).contains(".test"));
+    assert!(!String::from_utf8_lossy(&object.bytes()).contains(".test"));
 
     site.seal.replace(&next);
     let refusal = site.ask(json!({"action": "test"})).await.unwrap_err();

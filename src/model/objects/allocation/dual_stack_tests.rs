@@ -257,7 +257,7 @@ fn ipv6_cidrs_must_be_valid_or_absent() {
                 let ipv6 = network.ipv6.map(|ipv6| (ipv6.pods.to_string(), ipv6.services.to_string()));
                 assert_eq!(ipv6, pods.map(str::to_owned).zip(services.map(str::to_owned)));
                 let record = network.record("u", jiff::Timestamp::UNIX_EPOCH).unwrap();
-                let record: Value = serde_json::from_slice(record.bytes()).unwrap();
+                let record: Value = serde_json::from_slice(&record.bytes()).unwrap();
                 assert_eq!(Network::recorded(&record), Some(*network));
                 assert_eq!(wanted, "", "{pods:?} {services:?}");
             }
@@ -313,6 +313,6 @@ fn dual_stack_node_gets_one_pod_cidr_per_ip_family() {
     let key = PodRanges::key(&range);
     assert_eq!((key.resource.as_str(), PodRanges::of(&key)), (POD_RANGES_IPV6, Some(range)));
     let record = PodRanges::record(&range, "n", "u", jiff::Timestamp::UNIX_EPOCH).unwrap();
-    let record: Value = serde_json::from_slice(record.bytes()).unwrap();
+    let record: Value = serde_json::from_slice(&record.bytes()).unwrap();
     assert_eq!((PodRanges::named_by(&record), &record["metadata"]["name"]), (Some("n"), &json!("fd12:0:0:7::-64")));
 }

@@ -276,7 +276,7 @@ fn ip_and_port_allocation_records_round_trip_with_their_owning_service() {
         ServiceResource::Port(30_005),
     ] {
         let record = resource.record(&me, "u", jiff::Timestamp::UNIX_EPOCH).unwrap();
-        let value: Value = serde_json::from_slice(record.bytes()).unwrap();
+        let value: Value = serde_json::from_slice(&record.bytes()).unwrap();
         assert_eq!(
             (ServiceResource::of(&resource.key()), Holder::named_by(&value)),
             (Some(resource), Some(me.clone()))
@@ -369,7 +369,7 @@ fn each_node_gets_one_unique_pod_cidr() {
 #[test]
 fn pod_cidr_and_cluster_network_records_round_trip() {
     let (now, range) = (jiff::Timestamp::UNIX_EPOCH, "10.1.5.0/24".parse().unwrap());
-    let record: Value = serde_json::from_slice(PodRanges::record(&range, "n", "u", now).unwrap().bytes()).unwrap();
+    let record: Value = serde_json::from_slice(&PodRanges::record(&range, "n", "u", now).unwrap().bytes()).unwrap();
     let key = PodRanges::key(&range);
     assert_eq!((PodRanges::of(&key), PodRanges::named_by(&record)), (Some(range), Some("n")));
     assert_eq!(
@@ -377,7 +377,7 @@ fn pod_cidr_and_cluster_network_records_round_trip() {
         (&json!(*key.name), None)
     );
     let network = Network { pods: range, ..Network::DEFAULT };
-    let record: Value = serde_json::from_slice(network.record("u", now).unwrap().bytes()).unwrap();
+    let record: Value = serde_json::from_slice(&network.record("u", now).unwrap().bytes()).unwrap();
     assert_eq!((Network::recorded(&record), Network::recorded(&json!({}))), (Some(network), None));
     assert_eq!((network.api().to_string(), network.dns().to_string()), ("10.96.0.1".into(), "10.96.0.10".into()));
 }

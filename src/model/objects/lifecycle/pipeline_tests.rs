@@ -127,99 +127,87 @@ fn view(object: &Object, kind: &Kind, seed: u64) {
     };
     use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1 as extensions;
     use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1 as registration;
+    let bytes = &object.bytes();
     let fits = match kind.kind.as_str() {
-        "Pod" => serde_json::from_slice::<core::v1::Pod>(object.bytes()).map(drop),
-        "ConfigMap" => serde_json::from_slice::<core::v1::ConfigMap>(object.bytes()).map(drop),
-        "Secret" => serde_json::from_slice::<core::v1::Secret>(object.bytes()).map(drop),
-        "ServiceAccount" => serde_json::from_slice::<core::v1::ServiceAccount>(object.bytes()).map(drop),
-        "Namespace" => serde_json::from_slice::<core::v1::Namespace>(object.bytes()).map(drop),
-        "Node" => serde_json::from_slice::<core::v1::Node>(object.bytes()).map(drop),
-        "Event" => serde_json::from_slice::<core::v1::Event>(object.bytes()).map(drop),
-        "Service" => serde_json::from_slice::<core::v1::Service>(object.bytes()).map(drop),
-        "Endpoints" => serde_json::from_slice::<core::v1::Endpoints>(object.bytes()).map(drop),
-        "PersistentVolume" => serde_json::from_slice::<core::v1::PersistentVolume>(object.bytes()).map(drop),
-        "PersistentVolumeClaim" => serde_json::from_slice::<core::v1::PersistentVolumeClaim>(object.bytes()).map(drop),
-        "ResourceQuota" => serde_json::from_slice::<core::v1::ResourceQuota>(object.bytes()).map(drop),
-        "LimitRange" => serde_json::from_slice::<core::v1::LimitRange>(object.bytes()).map(drop),
-        "ReplicationController" => serde_json::from_slice::<core::v1::ReplicationController>(object.bytes()).map(drop),
-        "PodTemplate" => serde_json::from_slice::<core::v1::PodTemplate>(object.bytes()).map(drop),
-        "Deployment" => serde_json::from_slice::<apps::v1::Deployment>(object.bytes()).map(drop),
-        "ReplicaSet" => serde_json::from_slice::<apps::v1::ReplicaSet>(object.bytes()).map(drop),
-        "StatefulSet" => serde_json::from_slice::<apps::v1::StatefulSet>(object.bytes()).map(drop),
-        "DaemonSet" => serde_json::from_slice::<apps::v1::DaemonSet>(object.bytes()).map(drop),
-        "ControllerRevision" => serde_json::from_slice::<apps::v1::ControllerRevision>(object.bytes()).map(drop),
-        "Job" => serde_json::from_slice::<batch::v1::Job>(object.bytes()).map(drop),
-        "CronJob" => serde_json::from_slice::<batch::v1::CronJob>(object.bytes()).map(drop),
+        "Pod" => serde_json::from_slice::<core::v1::Pod>(bytes).map(drop),
+        "ConfigMap" => serde_json::from_slice::<core::v1::ConfigMap>(bytes).map(drop),
+        "Secret" => serde_json::from_slice::<core::v1::Secret>(bytes).map(drop),
+        "ServiceAccount" => serde_json::from_slice::<core::v1::ServiceAccount>(bytes).map(drop),
+        "Namespace" => serde_json::from_slice::<core::v1::Namespace>(bytes).map(drop),
+        "Node" => serde_json::from_slice::<core::v1::Node>(bytes).map(drop),
+        "Event" => serde_json::from_slice::<core::v1::Event>(bytes).map(drop),
+        "Service" => serde_json::from_slice::<core::v1::Service>(bytes).map(drop),
+        "Endpoints" => serde_json::from_slice::<core::v1::Endpoints>(bytes).map(drop),
+        "PersistentVolume" => serde_json::from_slice::<core::v1::PersistentVolume>(bytes).map(drop),
+        "PersistentVolumeClaim" => serde_json::from_slice::<core::v1::PersistentVolumeClaim>(bytes).map(drop),
+        "ResourceQuota" => serde_json::from_slice::<core::v1::ResourceQuota>(bytes).map(drop),
+        "LimitRange" => serde_json::from_slice::<core::v1::LimitRange>(bytes).map(drop),
+        "ReplicationController" => serde_json::from_slice::<core::v1::ReplicationController>(bytes).map(drop),
+        "PodTemplate" => serde_json::from_slice::<core::v1::PodTemplate>(bytes).map(drop),
+        "Deployment" => serde_json::from_slice::<apps::v1::Deployment>(bytes).map(drop),
+        "ReplicaSet" => serde_json::from_slice::<apps::v1::ReplicaSet>(bytes).map(drop),
+        "StatefulSet" => serde_json::from_slice::<apps::v1::StatefulSet>(bytes).map(drop),
+        "DaemonSet" => serde_json::from_slice::<apps::v1::DaemonSet>(bytes).map(drop),
+        "ControllerRevision" => serde_json::from_slice::<apps::v1::ControllerRevision>(bytes).map(drop),
+        "Job" => serde_json::from_slice::<batch::v1::Job>(bytes).map(drop),
+        "CronJob" => serde_json::from_slice::<batch::v1::CronJob>(bytes).map(drop),
         "HorizontalPodAutoscaler" => {
-            serde_json::from_slice::<autoscaling::v2::HorizontalPodAutoscaler>(object.bytes()).map(drop)
+            serde_json::from_slice::<autoscaling::v2::HorizontalPodAutoscaler>(bytes).map(drop)
         }
-        "PodDisruptionBudget" => serde_json::from_slice::<policy::v1::PodDisruptionBudget>(object.bytes()).map(drop),
-        "Role" => serde_json::from_slice::<rbac::v1::Role>(object.bytes()).map(drop),
-        "ClusterRole" => serde_json::from_slice::<rbac::v1::ClusterRole>(object.bytes()).map(drop),
-        "RoleBinding" => serde_json::from_slice::<rbac::v1::RoleBinding>(object.bytes()).map(drop),
-        "ClusterRoleBinding" => serde_json::from_slice::<rbac::v1::ClusterRoleBinding>(object.bytes()).map(drop),
-        "Ingress" => serde_json::from_slice::<networking::v1::Ingress>(object.bytes()).map(drop),
-        "IngressClass" => serde_json::from_slice::<networking::v1::IngressClass>(object.bytes()).map(drop),
-        "NetworkPolicy" => serde_json::from_slice::<networking::v1::NetworkPolicy>(object.bytes()).map(drop),
-        "ServiceCIDR" => serde_json::from_slice::<networking::v1::ServiceCIDR>(object.bytes()).map(drop),
-        "IPAddress" => serde_json::from_slice::<networking::v1::IPAddress>(object.bytes()).map(drop),
-        "EndpointSlice" => serde_json::from_slice::<discovery::v1::EndpointSlice>(object.bytes()).map(drop),
-        "Lease" => serde_json::from_slice::<coordination::v1::Lease>(object.bytes()).map(drop),
-        "StorageClass" => serde_json::from_slice::<storage::v1::StorageClass>(object.bytes()).map(drop),
-        "VolumeAttributesClass" => {
-            serde_json::from_slice::<storage::v1::VolumeAttributesClass>(object.bytes()).map(drop)
-        }
-        "VolumeAttachment" => serde_json::from_slice::<storage::v1::VolumeAttachment>(object.bytes()).map(drop),
-        "CSIDriver" => serde_json::from_slice::<storage::v1::CSIDriver>(object.bytes()).map(drop),
-        "CSINode" => serde_json::from_slice::<storage::v1::CSINode>(object.bytes()).map(drop),
-        "CSIStorageCapacity" => serde_json::from_slice::<storage::v1::CSIStorageCapacity>(object.bytes()).map(drop),
-        "PriorityClass" => serde_json::from_slice::<scheduling::v1::PriorityClass>(object.bytes()).map(drop),
-        "RuntimeClass" => serde_json::from_slice::<node::v1::RuntimeClass>(object.bytes()).map(drop),
+        "PodDisruptionBudget" => serde_json::from_slice::<policy::v1::PodDisruptionBudget>(bytes).map(drop),
+        "Role" => serde_json::from_slice::<rbac::v1::Role>(bytes).map(drop),
+        "ClusterRole" => serde_json::from_slice::<rbac::v1::ClusterRole>(bytes).map(drop),
+        "RoleBinding" => serde_json::from_slice::<rbac::v1::RoleBinding>(bytes).map(drop),
+        "ClusterRoleBinding" => serde_json::from_slice::<rbac::v1::ClusterRoleBinding>(bytes).map(drop),
+        "Ingress" => serde_json::from_slice::<networking::v1::Ingress>(bytes).map(drop),
+        "IngressClass" => serde_json::from_slice::<networking::v1::IngressClass>(bytes).map(drop),
+        "NetworkPolicy" => serde_json::from_slice::<networking::v1::NetworkPolicy>(bytes).map(drop),
+        "ServiceCIDR" => serde_json::from_slice::<networking::v1::ServiceCIDR>(bytes).map(drop),
+        "IPAddress" => serde_json::from_slice::<networking::v1::IPAddress>(bytes).map(drop),
+        "EndpointSlice" => serde_json::from_slice::<discovery::v1::EndpointSlice>(bytes).map(drop),
+        "Lease" => serde_json::from_slice::<coordination::v1::Lease>(bytes).map(drop),
+        "StorageClass" => serde_json::from_slice::<storage::v1::StorageClass>(bytes).map(drop),
+        "VolumeAttributesClass" => serde_json::from_slice::<storage::v1::VolumeAttributesClass>(bytes).map(drop),
+        "VolumeAttachment" => serde_json::from_slice::<storage::v1::VolumeAttachment>(bytes).map(drop),
+        "CSIDriver" => serde_json::from_slice::<storage::v1::CSIDriver>(bytes).map(drop),
+        "CSINode" => serde_json::from_slice::<storage::v1::CSINode>(bytes).map(drop),
+        "CSIStorageCapacity" => serde_json::from_slice::<storage::v1::CSIStorageCapacity>(bytes).map(drop),
+        "PriorityClass" => serde_json::from_slice::<scheduling::v1::PriorityClass>(bytes).map(drop),
+        "RuntimeClass" => serde_json::from_slice::<node::v1::RuntimeClass>(bytes).map(drop),
         "CertificateSigningRequest" => {
-            serde_json::from_slice::<certificates::v1::CertificateSigningRequest>(object.bytes()).map(drop)
+            serde_json::from_slice::<certificates::v1::CertificateSigningRequest>(bytes).map(drop)
         }
-        "ClusterTrustBundle" => {
-            serde_json::from_slice::<certificates::v1::ClusterTrustBundle>(object.bytes()).map(drop)
-        }
-        "PodCertificateRequest" => {
-            serde_json::from_slice::<certificates::v1::PodCertificateRequest>(object.bytes()).map(drop)
-        }
+        "ClusterTrustBundle" => serde_json::from_slice::<certificates::v1::ClusterTrustBundle>(bytes).map(drop),
+        "PodCertificateRequest" => serde_json::from_slice::<certificates::v1::PodCertificateRequest>(bytes).map(drop),
         "MutatingWebhookConfiguration" => {
-            serde_json::from_slice::<admissionregistration::v1::MutatingWebhookConfiguration>(object.bytes()).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::MutatingWebhookConfiguration>(bytes).map(drop)
         }
         "ValidatingWebhookConfiguration" => {
-            serde_json::from_slice::<admissionregistration::v1::ValidatingWebhookConfiguration>(object.bytes())
-                .map(drop)
+            serde_json::from_slice::<admissionregistration::v1::ValidatingWebhookConfiguration>(bytes).map(drop)
         }
         "ValidatingAdmissionPolicy" => {
-            serde_json::from_slice::<admissionregistration::v1::ValidatingAdmissionPolicy>(object.bytes()).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::ValidatingAdmissionPolicy>(bytes).map(drop)
         }
         "ValidatingAdmissionPolicyBinding" => {
-            serde_json::from_slice::<admissionregistration::v1::ValidatingAdmissionPolicyBinding>(object.bytes())
-                .map(drop)
+            serde_json::from_slice::<admissionregistration::v1::ValidatingAdmissionPolicyBinding>(bytes).map(drop)
         }
         "MutatingAdmissionPolicy" => {
-            serde_json::from_slice::<admissionregistration::v1::MutatingAdmissionPolicy>(object.bytes()).map(drop)
+            serde_json::from_slice::<admissionregistration::v1::MutatingAdmissionPolicy>(bytes).map(drop)
         }
         "MutatingAdmissionPolicyBinding" => {
-            serde_json::from_slice::<admissionregistration::v1::MutatingAdmissionPolicyBinding>(object.bytes())
-                .map(drop)
+            serde_json::from_slice::<admissionregistration::v1::MutatingAdmissionPolicyBinding>(bytes).map(drop)
         }
-        "FlowSchema" => serde_json::from_slice::<flowcontrol::v1::FlowSchema>(object.bytes()).map(drop),
+        "FlowSchema" => serde_json::from_slice::<flowcontrol::v1::FlowSchema>(bytes).map(drop),
         "PriorityLevelConfiguration" => {
-            serde_json::from_slice::<flowcontrol::v1::PriorityLevelConfiguration>(object.bytes()).map(drop)
+            serde_json::from_slice::<flowcontrol::v1::PriorityLevelConfiguration>(bytes).map(drop)
         }
-        "ResourceClaim" => serde_json::from_slice::<resource::v1::ResourceClaim>(object.bytes()).map(drop),
-        "ResourceClaimTemplate" => {
-            serde_json::from_slice::<resource::v1::ResourceClaimTemplate>(object.bytes()).map(drop)
-        }
-        "DeviceClass" => serde_json::from_slice::<resource::v1::DeviceClass>(object.bytes()).map(drop),
-        "ResourceSlice" => serde_json::from_slice::<resource::v1::ResourceSlice>(object.bytes()).map(drop),
-        "DeviceTaintRule" => serde_json::from_slice::<resource::v1::DeviceTaintRule>(object.bytes()).map(drop),
-        "CustomResourceDefinition" => {
-            serde_json::from_slice::<extensions::CustomResourceDefinition>(object.bytes()).map(drop)
-        }
-        "APIService" => serde_json::from_slice::<registration::APIService>(object.bytes()).map(drop),
+        "ResourceClaim" => serde_json::from_slice::<resource::v1::ResourceClaim>(bytes).map(drop),
+        "ResourceClaimTemplate" => serde_json::from_slice::<resource::v1::ResourceClaimTemplate>(bytes).map(drop),
+        "DeviceClass" => serde_json::from_slice::<resource::v1::DeviceClass>(bytes).map(drop),
+        "ResourceSlice" => serde_json::from_slice::<resource::v1::ResourceSlice>(bytes).map(drop),
+        "DeviceTaintRule" => serde_json::from_slice::<resource::v1::DeviceTaintRule>(bytes).map(drop),
+        "CustomResourceDefinition" => serde_json::from_slice::<extensions::CustomResourceDefinition>(bytes).map(drop),
+        "APIService" => serde_json::from_slice::<registration::APIService>(bytes).map(drop),
         other => panic!("no view of {other} is tested"),
     };
     fits.unwrap_or_else(|error| panic!("seed {seed}: {error}"));

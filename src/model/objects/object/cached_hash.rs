@@ -17,6 +17,11 @@ impl CachedHash {
             hash => hash,
         }
     }
+
+    /// A copy that keeps the hash.
+    pub fn for_equal_object(&self) -> Self {
+        Self(AtomicU64::new(self.0.load(Ordering::Relaxed)))
+    }
 }
 
 impl Clone for CachedHash {

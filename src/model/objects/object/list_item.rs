@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{Object, REVISION_BYTES};
+use super::{Object, REVISION_BYTES, write_revision};
 
 const API_VERSION: &[u8] = b"\"apiVersion\":";
 const KIND: &[u8] = b"\"kind\":";
@@ -11,14 +11,15 @@ const METADATA: &[u8] = b"\"metadata\":{";
 impl Object {
     /// As [`Self::write_json`], without `apiVersion` and `kind`: an item of a list of a built-in kind.
     pub fn write_list_item(&self, revision: u64, out: &mut BytesMut) {
+        let bytes = self.bytes();
         // Keys are sorted, so both are among the members before the metadata. Each of those ends with a comma.
-        let head = &self.bytes[..self.splice as usize];
+        let (head, tail) = bytes.split_at(self.splice as usize);
         let Some(members) = head.strip_prefix(b"{").and_then(|head| head.strip_suffix(METADATA)) else {
             return self.write_json(revision, out);
         };
         // Usually they are the first and the last, so that what is between them, such as `data`, need not be scanned.
         let (mut members, mut unwanted) = strip_trailing_kind(members).map_or((members, 2), |rest| (rest, 1));
-        out.reserve(self.bytes.len() + REVISION_BYTES);
+        out.reserve(bytes.len() + REVISION_BYTES);
         out.put_u8(b'{');
         while unwanted > 0 && !members.is_empty() {
             let (member, rest) = members.split_at(member_length(members));
@@ -31,21 +32,24 @@ impl Object {
         }
         out.put_slice(members);
         out.put_slice(METADATA);
-        self.write_from_revision(revision, self.bytes.len(), out);
+        write_revision(revision, out);
+        out.put_slice(tail);
     }
 
     /// Appends the object, which must not be sealed, as a PartialObjectMetadata of this version of `meta.k8s.io`.
     pub fn write_partial(&self, version: &str, revision: u64, out: &mut BytesMut) {
         const GROUP: &[u8] = b"{\"apiVersion\":\"meta.k8s.io/";
         const REST_OF_HEAD: &[u8] = b"\",\"kind\":\"PartialObjectMetadata\",\"metadata\":{";
+        let bytes = self.bytes();
         let start = self.splice as usize - 1;
         // Without the comma after the metadata, or the brace that closes the object.
-        let length = member_length(&self.bytes[start..]) - 1;
+        let length = member_length(&bytes[start..]) - 1;
         out.reserve(GROUP.len() + version.len() + REST_OF_HEAD.len() + REVISION_BYTES + length);
         out.put_slice(GROUP);
         out.put_slice(version.as_bytes());
         out.put_slice(REST_OF_HEAD);
-        self.write_from_revision(revision, start + length, out);
+        write_revision(revision, out);
+        out.put_slice(&bytes[start + 1..start + length]);
         out.put_u8(b'}');
     }
 }

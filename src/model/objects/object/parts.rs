@@ -20,12 +20,12 @@ pub struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Splits an object that is not sealed.
+    /// Splits the bytes of an object that is not sealed, and has this indexed metadata.
     ///
     /// # Errors
     /// [`Error::Malformed`] when its bytes are damaged.
-    pub fn of(object: &'a Object) -> Result<Self, Error> {
-        Ok(Self { meta: &object.meta, members: serde_json::from_slice(&object.bytes).map_err(malformed)? })
+    pub fn of(meta: &'a IndexedMeta, bytes: &'a [u8]) -> Result<Self, Error> {
+        Ok(Self { meta, members: serde_json::from_slice(bytes).map_err(malformed)? })
     }
 
     /// The status; null when there is none.

@@ -49,7 +49,7 @@ impl Authorities {
     /// [`Error::Malformed`] when it is damaged.
     pub fn read(record: &Object) -> Result<Self, Error> {
         let malformed = |error: serde_json::Error| Error::Malformed(error.to_string());
-        let mut value: Value = serde_json::from_slice(record.bytes()).map_err(malformed)?;
+        let mut value: Value = serde_json::from_slice(&record.bytes()).map_err(malformed)?;
         serde_json::from_value(value["spec"].take()).map_err(malformed)
     }
 }

@@ -40,7 +40,7 @@ pub fn record(level: u32, uid: &str, now: Timestamp) -> Result<Object, Error> {
 /// # Errors
 /// [`Error::Malformed`] and [`Error::Missing`] when the record is damaged.
 pub fn read_record(record: &Object) -> Result<u32, Error> {
-    let value: Value = serde_json::from_slice(record.bytes()).map_err(|error| Error::Malformed(error.to_string()))?;
+    let value: Value = serde_json::from_slice(&record.bytes()).map_err(|error| Error::Malformed(error.to_string()))?;
     let level = value["spec"]["level"].as_u64().and_then(|level| u32::try_from(level).ok());
     level.ok_or(Error::Missing("spec.level"))
 }

@@ -82,5 +82,5 @@ pub fn read_record(record: &Object) -> Option<ClusterMemory> {
     struct Record {
         spec: ClusterMemory,
     }
-    serde_json::from_slice::<Record>(record.bytes()).ok().map(|record| record.spec)
+    serde_json::from_slice::<Record>(&record.bytes()).ok().map(|record| record.spec)
 }

@@ -108,7 +108,7 @@ impl Entry {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        let contents: usize = self.objects().map(|object| object.bytes().len()).sum();
+        let contents: usize = self.objects().map(|object| object.size()).sum();
         OVERHEAD_BYTES + (contents + self.user.len() + self.manager.len()) as u64
     }
 

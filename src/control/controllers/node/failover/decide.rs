@@ -77,7 +77,7 @@ pub(super) fn set_of(pod: &Stored) -> Option<&Owner> {
 
 /// Whether an object's JSON has this text. Much faster than decoding it.
 pub(super) fn mentions(stored: &Stored, text: &str) -> bool {
-    std::str::from_utf8(stored.object.bytes()).is_ok_and(|json| json.contains(text))
+    std::str::from_utf8(&stored.object.bytes()).is_ok_and(|json| json.contains(text))
 }
 
 pub(super) fn is_requested(pod: &Pod) -> bool {

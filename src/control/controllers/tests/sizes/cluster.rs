@@ -30,7 +30,7 @@ pub struct Cluster {
 }
 
 fn is_large(stored: &Arc<Stored>) -> bool {
-    stored.object.bytes().len() > OBJECT_BYTES_MAX - 8192
+    stored.object.size() > OBJECT_BYTES_MAX - 8192
 }
 
 /// Lets another master take over after this many proposals.

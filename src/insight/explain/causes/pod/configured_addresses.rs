@@ -222,7 +222,7 @@ fn in_files(view: &Inspector<'_>, namespace: &str, pod: &PodSpec, container: &Co
 
 fn addresses_by_key(view: &Inspector<'_>, config_map: &Key) -> Option<Arc<AddressesByKey>> {
     let stored = view.lookup(config_map).found()?;
-    if stored.object.bytes().len() > CONFIG_MAP_BYTES_MAX {
+    if stored.object.size() > CONFIG_MAP_BYTES_MAX {
         return None;
     }
     stored.typed().ok()
