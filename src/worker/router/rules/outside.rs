@@ -60,7 +60,7 @@ pub fn port_conflicts<'a>(view: &'a View, own: &Own) -> Vec<(&'a Service, Socket
 }
 
 /// The protocols and port numbers of sockets.
-pub(super) fn numbers(sockets: &BTreeSet<Socket>) -> BTreeSet<(Protocol, u16)> {
+fn numbers(sockets: &BTreeSet<Socket>) -> BTreeSet<(Protocol, u16)> {
     sockets.iter().map(|(_, protocol, port)| (*protocol, *port)).collect()
 }
 

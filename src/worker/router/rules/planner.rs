@@ -5,19 +5,17 @@
 //! tables share the elements of all others with their predecessors. Services that claim the same address and port are an
 //! exception: the first of them has it, so all are decided together while there are such.
 
-// TODO: each plan still reads the ports of all Services, for `contested` and `spare_ports`.
-
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
-use network_model::ports_in_use::Socket;
 use network_model::view::changes::{differences, replace};
 use network_model::view::{Protocol, View};
 
 use super::elements::Key;
 use super::floating::{self, Floating};
-use super::outside::{SparePorts, numbers, spare_ports};
-use super::side::Side;
+use super::outside::{SparePorts, spare_ports};
+use super::side::{Family, Side};
 use super::table::Rules;
 use super::{Own, host, router};
 
@@ -41,6 +39,7 @@ struct SidePlanner {
     host_ports: HostPorts,
     /// What the sections were made from.
     view: View,
+    overview: Overview,
     sections: Vec<Section>,
     /// In how many sections an address and port is claimed, and how many are in more than one.
     claims: HashMap<Key, usize>,
@@ -56,9 +55,20 @@ struct Basis {
     own: Side,
     /// The name of the host's table.
     table: String,
-    spare_ports: SparePorts,
-    /// The addresses of nodes.
-    nodes: BTreeMap<String, Vec<IpAddr>>,
+    spare_ports: Arc<SparePorts>,
+    node_addresses: Arc<NodeAddresses>,
+}
+
+/// By the name of the node.
+type NodeAddresses = BTreeMap<String, Vec<IpAddr>>;
+
+/// The facts that depend on all Services or on all nodes. A change of endpoints leaves them as they are.
+#[derive(Default)]
+struct Overview {
+    /// The ports and node ports of all Services.
+    named_ports: BTreeSet<(Protocol, u16)>,
+    spare_ports: Arc<SparePorts>,
+    node_addresses: Arc<NodeAddresses>,
 }
 
 /// A part of the Services, with what it adds to the tables.
@@ -95,17 +105,15 @@ impl Planner {
 
 impl SidePlanner {
     fn plan(&mut self, view: &View, own: &Side, table: &str, addresses: &Floating) -> (Rules, Rules) {
-        let nodes = view.nodes.iter().map(|(name, node)| (name.clone(), node.addresses.clone()));
+        self.overview.update(&self.view, view, own.family);
+        // Busy ports that no Service names come and go with every program that asks something over UDP.
+        let mut busy_ports = own.busy_ports.clone();
+        busy_ports.retain(|(_, protocol, port)| self.overview.named_ports.contains(&(*protocol, *port)));
         let basis = Basis {
-            own: Side {
-                host_ports: Vec::new(),
-                pod_ports: BTreeSet::new(),
-                busy_ports: contested(view, &own.busy_ports),
-                ..own.clone()
-            },
+            own: Side { host_ports: Vec::new(), pod_ports: BTreeSet::new(), busy_ports, ..own.clone() },
             table: table.to_owned(),
-            spare_ports: spare_ports(view, own.family),
-            nodes: nodes.collect(),
+            spare_ports: Arc::clone(&self.overview.spare_ports),
+            node_addresses: Arc::clone(&self.overview.node_addresses),
         };
         let mut changed = self.divide(view);
         if self.host_ports != own.host_ports {
@@ -191,13 +199,21 @@ impl SidePlanner {
     }
 }
 
-/// The busy ports that some Service names. Others come and go with every program that asks something over UDP.
-fn contested(view: &View, busy: &BTreeSet<Socket>) -> BTreeSet<Socket> {
-    let numbers = numbers(busy);
-    let ports = view.services.values().flat_map(|service| &service.ports);
-    let named = ports.flat_map(|port| [Some(port.port), port.node_port].map(|number| Some((port.protocol, number?))));
-    let named: BTreeSet<(Protocol, u16)> = named.flatten().filter(|port| numbers.contains(port)).collect();
-    busy.iter().filter(|(_, protocol, port)| named.contains(&(*protocol, *port))).copied().collect()
+impl Overview {
+    fn update(&mut self, old: &View, view: &View, family: Family) {
+        if !Arc::ptr_eq(&old.services, &view.services) {
+            self.named_ports.clear();
+            for port in view.services.values().flat_map(|service| &service.ports) {
+                self.named_ports.insert((port.protocol, port.port));
+                self.named_ports.extend(port.node_port.map(|number| (port.protocol, number)));
+            }
+            self.spare_ports = Arc::new(spare_ports(view, family));
+        }
+        if !Arc::ptr_eq(&old.nodes, &view.nodes) {
+            let addresses = view.nodes.iter().map(|(name, node)| (name.clone(), node.addresses.clone()));
+            self.node_addresses = Arc::new(addresses.collect());
+        }
+    }
 }
 
 /// The section of a Service by its key.
