@@ -73,6 +73,8 @@ struct State<T> {
     rollback: Option<Rollback>,
     synced: bool,
     objects: Arc<Objects<T>>,
+    /// How often `objects` has changed.
+    changes: u64,
     last_contact: Option<Instant>,
     last_error: Option<String>,
 }
@@ -140,6 +142,7 @@ impl<T: Send + Sync + 'static> Reflector<T> {
                 rollback: None,
                 synced: false,
                 objects: Arc::default(),
+                changes: 0,
                 last_contact: None,
                 last_error: None,
             }),
@@ -233,6 +236,7 @@ where
                 Phase::Watching(from) => {
                     let mut reached = from;
                     let outcome = self.watch(generation, &mut reached).await;
+                    self.cache.wake_readers();
                     phase = match &outcome {
                         Ok(next) => *next,
                         Err(Error::Stale { .. }) => Phase::Listing,
@@ -307,6 +311,7 @@ where
             state.synced = true;
             state.objects = Arc::new(objects);
         });
+        self.cache.wake_readers();
         Ok(Phase::Watching(revision))
     }
 
@@ -336,6 +341,10 @@ where
                 return Ok(Phase::Listing);
             }
             *reached = revision;
+            // After each snapshot that a reader takes, the next change copies the map of all objects.
+            if !watch.has_next() {
+                self.cache.wake_readers();
+            }
         }
         Ok(Phase::Watching(*reached))
     }
@@ -383,18 +392,24 @@ impl<T> Cache<T> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Changes the objects. Subscribers learn of it by [`Self::wake_readers`].
     fn change(&self, change: impl FnOnce(&mut State<T>)) {
         let mut state = self.write();
         change(&mut state);
         state.last_contact = Some(Instant::now());
-        drop(state);
-        self.version.send_modify(|version| *version += 1);
+        state.changes += 1;
+    }
+
+    /// Wakes the subscribers if the objects have changed since they were last woken.
+    fn wake_readers(&self) {
+        let changes = self.read().changes;
+        self.version.send_if_modified(|version| std::mem::replace(version, changes) != changes);
     }
 }
 
 fn key_of(object: &Value) -> Option<String> {
-    let name = object.pointer("/metadata/name")?.as_str()?;
-    Some(match object.pointer("/metadata/namespace").and_then(Value::as_str) {
+    let name = object["metadata"]["name"].as_str()?;
+    Some(match object["metadata"]["namespace"].as_str() {
         Some(namespace) if !namespace.is_empty() => format!("{namespace}/{name}"),
         _ => name.to_owned(),
     })

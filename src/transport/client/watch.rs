@@ -91,6 +91,11 @@ impl Watch {
         outcome
     }
 
+    /// Whether the next change has arrived already, so that [`Self::next`] does not wait.
+    pub fn has_next(&self) -> bool {
+        self.lines.has_next()
+    }
+
     /// The changes as a stream.
     pub fn into_stream(self) -> impl Stream<Item = Result<WatchEvent, Error>> + Send {
         futures::stream::unfold(self, |mut watch| async move { watch.next().await.map(|event| (event, watch)) })
@@ -136,7 +141,7 @@ impl Watch {
 
 /// The `resourceVersion` of an object or list as a number, where it is one.
 pub(crate) fn revision_of(object: &Value) -> Option<u64> {
-    object.pointer("/metadata/resourceVersion")?.as_str()?.parse().ok()
+    object["metadata"]["resourceVersion"].as_str()?.parse().ok()
 }
 
 /// The path and query of a watch.
@@ -170,6 +175,10 @@ impl Lines {
 
     fn is_empty(&self) -> bool {
         self.buffer.iter().all(u8::is_ascii_whitespace)
+    }
+
+    fn has_next(&self) -> bool {
+        self.buffer.trim_ascii_start().contains(&b'\n')
     }
 
     /// The next whole line that is not blank, without its end.

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use http::Response;
 use serde_json::{Value, json as value};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 
 /// A little cluster: objects by name with their revisions, a history, and open watches. Several fake
 /// masters may show the same one.
@@ -152,6 +153,25 @@ async fn incremental_reflector_builds_on_the_last_state_and_relists_after_an_eve
     cluster.put("a");
     eventually("the list replaces the object", || reflector.get("ns/a").as_deref() == Some(&0)).await;
     assert_eq!((cluster.lists(), reflector.snapshot().revision), (2, 4));
+}
+
+#[tokio::test]
+async fn reader_is_woken_only_after_all_events_that_arrived_together() {
+    let cluster = Cluster::default();
+    let master = cluster.master().await;
+    let source = ListWatch { path: "/pods".to_owned(), floor: RevisionFloor::default() };
+    let reader = Arc::new(OnceLock::<watch::Receiver<u64>>::new());
+    let seen_reader = Arc::clone(&reader);
+    let was_reader_woken = move |_: Value| seen_reader.get().unwrap().has_changed();
+    let reflector = Reflector::start(client(&[&master]), source, &Stopping::never(), was_reader_woken);
+    eventually("the watch is open", || !cluster.0.lock().unwrap().watches.is_empty()).await;
+    reader.set(reflector.subscribe()).unwrap();
+
+    let event = |name, revision| value!({"type": "ADDED", "object": object(name, revision)});
+    let lines = format!("{}\n{}\n\n", event("a", 1), event("b", 2));
+    cluster.0.lock().unwrap().watches[0].send(lines.into()).unwrap();
+    eventually("the reader is woken", || reader.get().unwrap().has_changed().unwrap()).await;
+    assert_eq!(reflector.get("ns/b").as_deref(), Some(&false));
 }
 
 #[tokio::test]
