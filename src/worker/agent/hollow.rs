@@ -13,6 +13,7 @@ use pods::events::EventRecorder;
 use runtime::Runtime;
 use runtime::sim::Sim;
 use serde_json::Value;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::context::Context;
@@ -57,6 +58,8 @@ pub struct FullTraffic {
     pub trust: Trust,
     /// Gets each view of the network.
     pub views: watch::Sender<Option<View>>,
+    /// The threads that follow the network. That work of hundreds of nodes would delay heartbeats on the agents' threads.
+    pub network_threads: Handle,
 }
 
 /// Runs a hollow node until `stopping`. `client` must use the node's client certificate.
@@ -109,7 +112,7 @@ pub fn run_hollow(
         let context = Arc::new(Context::new(options, runtime, client, data_folder, events, allocatable, volumes));
         let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
             if let Some(traffic) = full_traffic {
-                spawn_traffic(&context, traffic.views, tasks, stopping);
+                spawn_traffic(&context, traffic, tasks, stopping);
             }
         };
         run_node(context.clone(), facts, queued_events, stopping, spawn_host_tasks).await
@@ -117,9 +120,13 @@ pub fn run_hollow(
 }
 
 /// Starts those tasks of a real agent that call the masters in a cluster without volumes.
-fn spawn_traffic(context: &Arc<Context>, views: watch::Sender<Option<View>>, tasks: &TaskGroup, stopping: Stopping) {
+fn spawn_traffic(context: &Arc<Context>, traffic: FullTraffic, tasks: &TaskGroup, stopping: Stopping) {
     let network = Arc::new(network_context(context));
-    tasks.spawn("network", pod_network::follow_without_router(network, context.floor.clone(), views, stopping.clone()));
+    let following = pod_network::follow_without_router(network, context.floor.clone(), traffic.views, stopping.clone());
+    {
+        let _entered = traffic.network_threads.enter();
+        tasks.spawn("network", following);
+    }
     crate::stats::spawn_tasks(context, tasks, &stopping);
     tasks.spawn("usage report", node::report_usage(context.clone(), stopping.clone()));
     let volumes = volumes::watch_local_volumes(&context.volumes, &context.floor, &stopping);

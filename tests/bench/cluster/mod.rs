@@ -139,8 +139,10 @@ impl<'a> Cluster<'a> {
         let nodes = Box::pin(Nodes::start(&admin.kubeconfig, arguments.nodes.into())).await?;
         ready_nodes.wait_for(arguments.nodes.into(), || plane.check()).await?;
         let ready_pods = Tracker::start(&plane.apis, Subject::ReadyPodsOfAllNamespaces).await?;
-        workload.create(plane).await?;
+        workload.create_namespaces(plane).await?;
+        workload.create_pods(plane).await?;
         ready_pods.wait_for(workload.pods(), || plane.check()).await?;
+        workload.create_services(plane).await?;
         let mut cluster = Self { plane, workload, nodes, agent: None, ready_nodes, ready_pods };
         if !arguments.no_agent {
             let pods = usize::from(arguments.agent_pods);

@@ -1,7 +1,8 @@
 //! The simulated nodes, and when each of them gets an endpoint.
 //!
 //! Unlike those of `barque hollow`, they have the traffic and the two connections of a real agent, and appear in each
-//! other's watches of Nodes. They run on threads of their own, so that they do not delay the benchmark's watch of pods.
+//! other's watches of Nodes. They run on threads of their own, so that they do not delay the benchmark's watch of pods,
+//! and follow the network on further threads, so that this does not delay their heartbeats.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -20,7 +21,7 @@ use network_model::view::{Node, Service, Slice, View};
 use runtime::Scope;
 use runtime::sim::{Sim, SimOptions};
 use serde_json::Value;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -51,8 +52,15 @@ pub struct Nodes {
     administrator: Client,
     nodes: Vec<SimulatedNode>,
     arrivals: Arrivals,
+    agent_threads: Threads,
+    network_threads: Threads,
+}
+
+/// A runtime that can be dropped within another.
+struct Threads {
     /// `None` only while it is dropped.
-    threads: Option<Runtime>,
+    runtime: Option<Runtime>,
+    handle: Handle,
 }
 
 struct SimulatedNode {
@@ -70,10 +78,15 @@ impl Nodes {
     pub async fn start(kubeconfig: &Path, count: usize) -> Result<Self, Error> {
         let administrator = Access::load(kubeconfig)?.client(|_| true)?;
         let trust = ReloadableTrust::new(&Kubeconfig::load(kubeconfig)?.trust)?;
-        let threads = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        let threads = threads.map_err(Error::system("start the threads of the nodes"))?;
-        let spawner = threads.handle().clone();
-        let mut all = Self { administrator, nodes: Vec::new(), arrivals: Arrivals::default(), threads: Some(threads) };
+        let mut all = Self {
+            administrator,
+            nodes: Vec::new(),
+            arrivals: Arrivals::default(),
+            agent_threads: Threads::start("agents")?,
+            network_threads: Threads::start("views")?,
+        };
+        let spawner = all.agent_threads.handle.clone();
+        let network_threads = all.network_threads.handle.clone();
         let calls = Arc::new(Semaphore::new(CALLS_PARALLEL));
         let limits = SharedLimits::default();
         for index in 0..count {
@@ -97,13 +110,13 @@ impl Nodes {
                 pods_max: PODS_MAX,
                 registered: watch::Sender::new(false),
                 limits: limits.clone(),
-                full_traffic: Some(FullTraffic { trust, views: sender }),
+                full_traffic: Some(FullTraffic { trust, views: sender, network_threads: network_threads.clone() }),
             };
             // The tasks of the container runtime belong to the nodes' threads too.
             let _entered = spawner.enter();
             let containers = containers(&name, Ipv4Addr::from_bits(first_address))?;
             let agent = spawner.spawn(agent::run_hollow(options, containers, Arc::new(client), Stopping::never()));
-            spawner.spawn(all.arrivals.clone().record(views.clone()));
+            network_threads.spawn(all.arrivals.clone().record(views.clone()));
             all.nodes.push(SimulatedNode { name, views, agent });
         }
         Ok(all)
@@ -158,10 +171,18 @@ impl Nodes {
     }
 }
 
-impl Drop for Nodes {
+impl Threads {
+    fn start(name: &str) -> Result<Self, Error> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().thread_name(name).enable_all().build();
+        let runtime = runtime.map_err(Error::system("start the threads of the nodes"))?;
+        Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
+    }
+}
+
+impl Drop for Threads {
     fn drop(&mut self) {
-        if let Some(threads) = self.threads.take() {
-            threads.shutdown_background();
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
         }
     }
 }

@@ -44,8 +44,8 @@ impl Workload {
         Err(Error::Aborted(format!("{pods} pods are too many for {nodes} nodes: lower --services or --replicas")))
     }
 
-    /// Creates all namespaces and applications.
-    pub async fn create(&self, plane: &Plane) -> Result<(), Error> {
+    /// Creates the namespaces of all applications.
+    pub async fn create_namespaces(&self, plane: &Plane) -> Result<(), Error> {
         let namespaces = self.services.div_ceil(APPLICATIONS_PER_NAMESPACE);
         let creating = plane.for_each(namespaces, async |api, number| {
             let name = namespace_of(number * APPLICATIONS_PER_NAMESPACE);
@@ -53,12 +53,22 @@ impl Workload {
             let account = format!("/api/v1/namespaces/{name}/serviceaccounts/default");
             wait("a ServiceAccount", NAMESPACE_DEADLINE, async || api.get(&account).await.map(|_| Some(()))).await
         });
-        creating.await?;
+        creating.await
+    }
+
+    /// Creates the NetworkPolicies and the Deployments of all applications.
+    pub async fn create_pods(&self, plane: &Plane) -> Result<(), Error> {
         let creating = plane.for_each(self.services, async |api, number| {
-            let namespace = namespace_of(number);
-            api.create(&format!("/api/v1/namespaces/{namespace}/services"), &service(number)).await?;
             api.create(&policies_path(number), &self.policy(number)).await?;
             api.create(&deployments_path(number), &self.deployment(number)).await
+        });
+        creating.await
+    }
+
+    /// Creates the Services of all applications. Once their pods are ready, each causes only one EndpointSlice.
+    pub async fn create_services(&self, plane: &Plane) -> Result<(), Error> {
+        let creating = plane.for_each(self.services, async |api, number| {
+            api.create(&format!("/api/v1/namespaces/{}/services", namespace_of(number)), &service(number)).await
         });
         creating.await
     }
