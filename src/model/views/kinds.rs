@@ -35,6 +35,7 @@ views! {
     batch::v1::Job,
     certificates::v1::CertificateSigningRequest,
     core::v1::ConfigMap,
+    Option<Vec<core::v1::ContainerPort>>,
     core::v1::Endpoints,
     core::v1::Event,
     core::v1::Namespace,
