@@ -126,6 +126,7 @@ impl Site {
         site.apply(&objects(web_type));
         drop(lock);
         site.kubectl("rollout status daemonset/web --timeout=60s");
+        assert_no_agent_uses_the_bridge(&site.cluster);
         site.web = site.pods("app=web");
         let nodes = site.web.iter().map(|pod| &pod.node).collect::<BTreeSet<_>>().len();
         assert_eq!(nodes, usize::from(SHAPE.nodes), "{:?}", site.web);
@@ -159,7 +160,16 @@ impl Drop for Site {
 
 /// A cluster of real containers; `None` where its pods cannot have a network.
 fn cluster(shape: Shape, make: impl FnOnce(&Path, Shape) -> Result<Cluster, Error>) -> Option<Cluster> {
-    is_possible().then(|| make(Path::new(BARQUE), shape).expect("a cluster"))
+    let cluster = is_possible().then(|| make(Path::new(BARQUE), shape).expect("a cluster"))?;
+    assert_no_agent_uses_the_bridge(&cluster);
+    Some(cluster)
+}
+
+/// Without a router, requests to Services would leave the machine by its default route.
+fn assert_no_agent_uses_the_bridge(cluster: &Cluster) {
+    let condition = r#"jsonpath={.items[*].status.conditions[?(@.type=="PodsOnBridge")].status}"#;
+    let statuses = cluster.kubectl(&["get", "nodes", "-o", condition]).expect("the nodes");
+    assert!(!statuses.contains("True"), "an agent has no router: its log has the reason");
 }
 
 /// Whether this machine can have networks for real pods.
