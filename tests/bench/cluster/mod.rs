@@ -37,6 +37,8 @@ use crate::usage;
 const RANGES: Ranges = Ranges { pods: "10.32.0.0/11", services: "10.31.0.0/16" };
 /// How long the nodes may take to catch up with the pods.
 const CATCH_UP: Duration = Duration::from_secs(300);
+/// More Services at once would keep the cores too busy for the nodes' heartbeats.
+const SERVICES_AT_ONCE: usize = 50;
 
 type Metrics = Vec<(String, f64)>;
 
@@ -126,7 +128,6 @@ struct Meters {
     load_cpu: f64,
     agent_cpu: f64,
     traffic: Traffic,
-    not_ready: usize,
     term: u64,
 }
 
@@ -141,32 +142,44 @@ impl<'a> Cluster<'a> {
         let ready_pods = Tracker::start(&plane.apis, Subject::ReadyPodsOfAllNamespaces).await?;
         workload.create_namespaces(plane).await?;
         workload.create_pods(plane).await?;
-        ready_pods.wait_for(workload.pods(), || plane.check()).await?;
-        workload.create_services(plane).await?;
         let mut cluster = Self { plane, workload, nodes, agent: None, ready_nodes, ready_pods };
+        cluster.ready_pods.wait_for(workload.pods(), || cluster.check()).await?;
+        for first in (0..workload.services).step_by(SERVICES_AT_ONCE) {
+            let end = workload.services.min(first + SERVICES_AT_ONCE);
+            workload.create_services(plane, first..end).await?;
+            cluster.wait_for_endpoints(end * workload.replicas).await?;
+        }
         if !arguments.no_agent {
             let pods = usize::from(arguments.agent_pods);
             cluster.agent = Some(Box::pin(RealAgent::start(plane, &admin, pods)).await?);
             cluster.ready_pods.wait_for(workload.pods() + pods, || cluster.check()).await?;
         }
-        cluster.wait_for_endpoints().await?;
         Ok(cluster)
     }
 
     fn check(&self) -> Result<(), Error> {
         self.plane.check()?;
         self.nodes.check()?;
+        // Their pods would be evicted, which adds more load than is measured.
+        if self.ready_nodes.tracked.borrow().departures > 0 {
+            let reason = "a node has become NotReady, as on too few cores: lower --services and --rolled";
+            return Err(Error::Aborted(reason.to_owned()));
+        }
         self.agent.iter().try_for_each(RealAgent::check)
     }
 
-    /// Waits until each node has one ready endpoint for each pod of the applications, and no other.
-    async fn wait_for_endpoints(&self) -> Result<(), Error> {
+    /// Waits until each node has so many endpoints of pods, and all are ready.
+    async fn wait_for_endpoints(&self, pods: usize) -> Result<(), Error> {
         let is_complete = |view: &View| {
             let endpoints = view.slices.values().flat_map(|slice| &slice.endpoints).filter(|one| one.pod.is_some());
-            endpoints.clone().count() == self.workload.pods() && endpoints.clone().all(|one| one.ready)
+            endpoints.clone().count() == pods && endpoints.clone().all(|one| one.ready)
         };
-        let all_complete = async || Ok(self.nodes.views().all(|view| is_complete(&view)).then_some(()));
-        wait_paced("all endpoints on all nodes", CATCH_UP, all_complete).await
+        let all_complete = async || {
+            let is_over = self.check().is_err() || self.nodes.views().all(|view| is_complete(&view));
+            Ok(is_over.then_some(()))
+        };
+        wait_paced("all endpoints on all nodes", CATCH_UP, all_complete).await?;
+        self.check()
     }
 
     /// Replaces at least `pods` pods.
@@ -176,7 +189,7 @@ impl<'a> Cluster<'a> {
         let before = self.read_meters().await?;
         let rolled = self.workload.roll_out(self.plane, pods).await?;
         self.ready_pods.wait_for_matching(rolled, |pod, _| !old.contains(pod), || self.check()).await?;
-        self.wait_for_endpoints().await?;
+        self.wait_for_endpoints(self.workload.pods()).await?;
         let mut metrics = self.used_since(&before).await?;
 
         let times = async || {
@@ -200,7 +213,6 @@ impl<'a> Cluster<'a> {
             masters_cpu: usage::cpu_seconds(&masters),
             load_cpu: usage::cpu_seconds(&[nix::unistd::getpid().as_raw()]),
             agent_cpu: self.agent.as_ref().map_or(0.0, RealAgent::cpu_seconds),
-            not_ready: self.ready_nodes.tracked.borrow().departures,
         })
     }
 
@@ -213,7 +225,6 @@ impl<'a> Cluster<'a> {
             ("sent_mb", now.traffic.bytes_since(&before.traffic) as f64 / 1e6),
             ("master_mb", self.plane.member_memory_mb()),
             ("load_cpu_s", now.load_cpu - before.load_cpu),
-            ("not_ready", (now.not_ready - before.not_ready) as f64),
             ("elections", now.term.saturating_sub(before.term) as f64),
         ];
         if let Some(agent) = &self.agent {

@@ -1,6 +1,7 @@
 //! The applications of the cluster. Each has a Deployment with readiness and liveness probes, a Service and a
 //! NetworkPolicy, and twenty share a namespace.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use harness::{Error, wait};
@@ -65,9 +66,10 @@ impl Workload {
         creating.await
     }
 
-    /// Creates the Services of all applications. Once their pods are ready, each causes only one EndpointSlice.
-    pub async fn create_services(&self, plane: &Plane) -> Result<(), Error> {
-        let creating = plane.for_each(self.services, async |api, number| {
+    /// Creates the Services of these applications. Once their pods are ready, each causes only one EndpointSlice.
+    pub async fn create_services(&self, plane: &Plane, applications: Range<usize>) -> Result<(), Error> {
+        let creating = plane.for_each(applications.len(), async |api, index| {
+            let number = applications.start + index;
             api.create(&format!("/api/v1/namespaces/{}/services", namespace_of(number)), &service(number)).await
         });
         creating.await

@@ -150,7 +150,6 @@ const TABLES: &[Table] = &[
             ("agent_cpu_s", "Real agent's CPU, s"),
             ("agent_mb", "Real agent, MB"),
             ("load_cpu_s", "Load's CPU, s"),
-            NOT_READY,
             ELECTIONS,
         ],
     },
