@@ -371,6 +371,11 @@ impl Drop for Master {
 async fn handle(cluster: Arc<Cluster>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+    let announces_json = head.headers.get("content-type").is_some_and(|it| it.as_bytes().ends_with(b"json"));
+    // The agent has cancelled the request between its head and its body.
+    if announces_json && body.is_empty() {
+        return Ok(reply(400, &json!({"code": 400})));
+    }
     let body = serde_json::from_slice(&body).unwrap_or_default();
     let path = head.uri.path();
     if head.method == Method::PATCH && path.contains("/pods/") && path.ends_with("/status") {
