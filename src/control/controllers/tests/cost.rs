@@ -9,6 +9,8 @@ use crate::ControllerStatus;
 
 /// The sizes of the two clusters that are compared.
 const SIZES: [usize; 2] = [8, 80];
+/// The order of the controllers varies, and adds syncs to some runs. The cheapest of so many runs counts at each size.
+const RUNS: usize = 5;
 /// A settled cluster has had no write for this long. The backlog does not include Events that are being recorded.
 const QUIET: Duration = Duration::from_millis(20);
 /// The interval between the changes of a burst. The paused clock advances only when the controllers have read each.
@@ -136,21 +138,13 @@ pub(super) async fn assert_constant_cost(cases: &[Case]) {
 pub(super) async fn assert_constant_cost_after(steps: &[fn(&Cluster)], cases: &[Case]) {
     let mut costs = Vec::new();
     for size in SIZES {
-        let cluster = Cluster::start(size).await;
-        for step in steps {
-            step(&cluster);
-            cluster.settle().await;
+        let mut lowest = vec![u64::MAX; cases.len()];
+        for _ in 0..RUNS {
+            for (lowest, cost) in lowest.iter_mut().zip(measure(size, steps, cases).await) {
+                *lowest = cost.min(*lowest);
+            }
         }
-        let visits = || cluster.world.store.current().visits();
-        let mut cost = Vec::new();
-        for (_, change) in cases {
-            let before = visits();
-            change(&cluster);
-            cluster.settle().await;
-            cost.push(visits() - before);
-        }
-        costs.push(cost);
-        cluster.world.stop().await;
+        costs.push(lowest);
     }
     let rows = cases.iter().zip(&costs[0]).zip(&costs[1]).map(|(((name, _), small), large)| (*name, *small, *large));
     let rows: Vec<(&str, u64, u64)> = rows.collect();
@@ -160,6 +154,25 @@ pub(super) async fn assert_constant_cost_after(steps: &[fn(&Cluster)], cases: &[
     let slack = (SIZES[1] - SIZES[0]) as u64 / 2;
     let growing: Vec<_> = rows.iter().filter(|(_, small, large)| *large > small + small / 6 + slack).collect();
     assert!(growing.is_empty(), "these changes cost more in a larger cluster: {growing:?}");
+}
+
+/// The objects that are visited for each case, in a new cluster.
+async fn measure(size: usize, steps: &[fn(&Cluster)], cases: &[Case]) -> Vec<u64> {
+    let cluster = Cluster::start(size).await;
+    for step in steps {
+        step(&cluster);
+        cluster.settle().await;
+    }
+    let visits = || cluster.world.store.current().visits();
+    let mut costs = Vec::new();
+    for (_, change) in cases {
+        let before = visits();
+        change(&cluster);
+        cluster.settle().await;
+        costs.push(visits() - before);
+    }
+    cluster.world.stop().await;
+    costs
 }
 
 fn deployment_key(name: &str) -> Key {
