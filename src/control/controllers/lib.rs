@@ -40,9 +40,13 @@ use registry::{Registry, events};
 use state::Stored;
 use store::{FencedStore, Liveness};
 
+use framework::first_pass::FirstPass;
+use framework::runner::supervise;
+
 pub use access::certificates::{CertificateRequest, Signer};
 pub use error::Error;
 pub use framework::backlog::Backlog;
+pub use framework::first_pass::SchedulerProgress;
 pub use framework::stepper::Stepper;
 pub use options::{AskAgent, Clock, Compact, ControllerStatus, MasterUrls, Options};
 pub use real_time::RealTime;
@@ -113,22 +117,27 @@ pub fn run(
         let indexed = catalog::starting(catalog::Start::AfterIndexes, &dependencies);
         let catalog::Dependencies { context, health, indexes, .. } = dependencies;
         let activities = framework::backlog::Activities::new(context.store.clone());
+        let first_pass = Arc::new(FirstPass::new(context.store.clone(), context.options.scheduler.clone()));
+        // The index gets the first turn, because the controllers that use it handle no events until it is built.
+        let turn = first_pass.turn().await;
         for controller in controllers {
-            let reporter = activities.add(controller.name());
-            group.spawn(
-                controller.name(),
-                framework::runner::supervise(controller, context.clone(), reporter, tenure.clone()),
-            );
+            let name = controller.name();
+            let running =
+                supervise(controller, context.clone(), activities.add(name), Arc::clone(&first_pass), tenure.clone());
+            group.spawn(name, running);
         }
         // These start once the index is built, so that no lookup blocks an async worker meanwhile.
-        let building = framework::reads::scan(context.store.current(), move |state| indexes.update(state));
+        let building = framework::reads::scan(context.store.current(), move |state| {
+            indexes.update(state);
+            drop(turn);
+        });
         // After a panic they start all the same, and their supervisors retry.
         let built = std::panic::AssertUnwindSafe(building).catch_unwind().map(drop).boxed().shared();
         for controller in indexed {
-            let (name, built) = (controller.name(), built.clone());
+            let name = controller.name();
             let running =
-                framework::runner::supervise(controller, context.clone(), activities.add(name), tenure.clone());
-            group.spawn(name, built.then(|()| running));
+                supervise(controller, context.clone(), activities.add(name), Arc::clone(&first_pass), tenure.clone());
+            group.spawn(name, built.clone().then(|()| running));
         }
         drop(built);
         context.options.status.set_activities(&activities);

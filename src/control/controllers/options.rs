@@ -14,6 +14,7 @@ use serde_json::Value;
 use state::{HistoryLimits, Revision};
 
 use crate::framework::backlog::{Activities, Backlog};
+use crate::framework::first_pass::SchedulerProgress;
 use crate::{RealTime, Signer};
 
 /// Proposes to compact the history up to a revision; consensus implements it.
@@ -69,6 +70,8 @@ pub struct Options {
     pub network: Network,
     /// Data of the ConfigMap `extension-apiserver-authentication`, which is not published while this is empty.
     pub extension_authentication: BTreeMap<String, String>,
+    /// The controllers' first pass waits for this scheduler, if there is one.
+    pub scheduler: Option<SchedulerProgress>,
     /// Where the controllers report their status.
     pub status: Arc<ControllerStatus>,
 }
@@ -96,6 +99,7 @@ impl Options {
             ask_agent: None,
             network: Network::DEFAULT,
             extension_authentication: BTreeMap::new(),
+            scheduler: None,
             status: Arc::default(),
         }
     }

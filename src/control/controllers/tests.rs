@@ -11,6 +11,7 @@ mod custom_dns;
 mod custom_owners;
 mod data_keys;
 mod encryption;
+mod first_pass;
 mod floating_addresses;
 mod images;
 mod jobs;

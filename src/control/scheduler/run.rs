@@ -81,6 +81,7 @@ async fn schedule(writer: Writer, standby: &Standby) {
             engine.catch_up(&state, is_paused);
         }
         if is_near && !engine.has_work() {
+            standby.report_handled(state.revision());
             drop(state);
             let resume_at = engine.mirror.queue.has_due().then_some(paused_until);
             let vacancy_ends_at = engine.mirror.queue.backlogs.next_expiry();
@@ -93,9 +94,7 @@ async fn schedule(writer: Writer, standby: &Standby) {
         }
         let Some((returned, writes)) = decide(engine, state.clone(), is_paused).await else { return };
         engine = returned;
-        if !std::mem::replace(&mut has_planned, true) {
-            standby.planned.notify_one();
-        }
+        has_planned = true;
         if writes.has_unschedulable {
             paused_until = paused_until.max(Instant::now() + (now.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         }
@@ -103,6 +102,7 @@ async fn schedule(writer: Writer, standby: &Standby) {
         if failed.is_fenced {
             return;
         }
+        standby.report_handled(state.revision());
         engine.undo(&failed);
         if failed.any {
             retry_failed_at.get_or_insert_with(|| Instant::now() + backoff.next_delay());

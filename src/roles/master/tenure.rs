@@ -16,8 +16,8 @@ use tracing::{info, warn};
 
 pub use crate::authorities::Published;
 
-/// How long the controllers wait at most for the scheduler to read the state. All of them read every pod at their start,
-/// and would share the CPU with it.
+/// How long the controllers wait at most for the scheduler's first bindings. A master that has just started reads every
+/// pod for them, and the controllers' first pass would share the CPU with it.
 const SCHEDULER_HEAD_START: Duration = Duration::from_secs(10);
 
 /// One Event is kept for so many bytes of the state's limit, so that Events take about an eighth of it.
@@ -136,6 +136,7 @@ fn start(
     options.ask_agent = dependencies.agent_tls.clone().map(ask_agent);
     options.status = Arc::clone(&dependencies.observed);
     options.extension_authentication = published.extension;
+    options.scheduler = Some(standby.progress());
     options.real_time = controllers::RealTime::resume(&store.current());
     let timekeeping = options.real_time.clone().keep(store.clone());
     let registry = Arc::clone(&dependencies.registry);
@@ -145,7 +146,8 @@ fn start(
     let (consensus, store) = (Arc::clone(&dependencies.consensus), dependencies.store.clone());
     group.spawn("controllers", async move {
         crate::level::initialize(&consensus, &store).await;
-        if tokio::time::timeout(SCHEDULER_HEAD_START, standby.planned()).await.is_err() {
+        let mut scheduler = standby.progress();
+        if tokio::time::timeout(SCHEDULER_HEAD_START, scheduler.wait_for(Option::is_some)).await.is_err() {
             info!("scheduler is still reading the state, starting controllers");
         }
         futures::future::join(timekeeping, running).await;

@@ -3,6 +3,7 @@
 pub(crate) mod backlog;
 pub(crate) mod controller_refs;
 pub(crate) mod finalizers;
+pub(crate) mod first_pass;
 pub(crate) mod indexes;
 pub(crate) mod owner_index;
 pub(crate) mod queue;

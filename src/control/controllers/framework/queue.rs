@@ -153,6 +153,16 @@ impl Queue {
         }
     }
 
+    /// Whether a key that was added is ready.
+    pub fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether keys of the initial listing are left.
+    pub fn has_initial(&self) -> bool {
+        !self.unsynced.is_empty()
+    }
+
     /// Whether no key is ready, being worked on, or about to be retried.
     pub fn is_idle(&self) -> bool {
         self.ready.is_empty() && self.unsynced.is_empty() && self.active.is_empty() && self.soon.is_empty()

@@ -1,9 +1,9 @@
 //! The work loop of a controller: watches add keys to its queue, a few keys are reconciled at a time, failed ones are
 //! retried with back-off.
 //!
-//! Bursts are merged; single changes are not delayed. Changed keys overtake a new leader's initial listing, and a
-//! controller yields its thread every millisecond. After an expensive sync, a workload pauses for four times that
-//! sync's CPU time.
+//! Bursts are merged; single changes are not delayed. Changed keys overtake the first pass over all keys
+//! (`first_pass.rs`), and a controller yields its thread every millisecond. After an expensive sync, a workload pauses
+//! for four times that sync's CPU time.
 
 use std::any::Any;
 use std::ops::ControlFlow;
@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::extensions::custom_resources::crds;
 use crate::framework::backlog::{Activity, Reporter};
+use crate::framework::first_pass::{FirstPass, Ticket, newest_first};
 use crate::framework::queue::Queue;
 use crate::framework::reads;
 use crate::framework::watches::Watches;
@@ -88,6 +89,11 @@ pub(crate) trait Controller: Send + Sync + 'static {
         false
     }
 
+    /// Whether its first pass waits for [turns](super::first_pass). One that starts the timers of failures must not.
+    fn takes_turns(&self) -> bool {
+        true
+    }
+
     /// Brings the object of a key at least one step nearer to its desired state. It is no error if the object is gone.
     fn sync<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Requeue, Error>>;
 }
@@ -103,13 +109,20 @@ pub(crate) fn versions(event: &Event) -> impl Iterator<Item = &Arc<Stored>> {
 }
 
 /// Runs a controller until its tenure is over; after a panic it is restarted with back-off.
-pub(crate) async fn supervise(controller: Arc<dyn Controller>, context: Context, reporter: Reporter, tenure: Shutdown) {
+pub(crate) async fn supervise(
+    controller: Arc<dyn Controller>,
+    context: Context,
+    reporter: Reporter,
+    first_pass: Arc<FirstPass>,
+    tenure: Shutdown,
+) {
     let mut backoff = Backoff::doubling(RESTART.0, RESTART.1);
     loop {
         let (stopping, name) = (tenure.stopping(), controller.name());
         let (running, context, reporter) = (Arc::clone(&controller), context.clone(), reporter.clone());
+        let first_pass = Arc::clone(&first_pass);
         let task = task::spawn(name, async move {
-            stopping.unless(run(running, context, reporter)).await;
+            stopping.unless(run(running, context, reporter, &first_pass)).await;
         });
         match task.join().await {
             // It returns only when the tenure is over.
@@ -120,10 +133,10 @@ pub(crate) async fn supervise(controller: Arc<dyn Controller>, context: Context,
     tenure.trigger();
 }
 
-async fn run(controller: Arc<dyn Controller>, context: Context, reporter: Reporter) {
+async fn run(controller: Arc<dyn Controller>, context: Context, reporter: Reporter, first_pass: &FirstPass) {
     let mut backoff = Backoff::doubling(RESTART.0, RESTART.1);
     let mut started = Instant::now();
-    while list_and_watch(&controller, &context, &reporter).await == Ended::WatchLost {
+    while list_and_watch(&controller, &context, &reporter, first_pass).await == Ended::WatchLost {
         reporter.report(Activity::Working);
         if started.elapsed() > RESTART.1 {
             backoff = Backoff::doubling(RESTART.0, RESTART.1);
@@ -142,19 +155,43 @@ enum Ended {
 }
 
 /// Reconciles all keys, and then those that change.
-async fn list_and_watch(controller: &Arc<dyn Controller>, context: &Context, reporter: &Reporter) -> Ended {
+async fn list_and_watch(
+    controller: &Arc<dyn Controller>,
+    context: &Context,
+    reporter: &Reporter,
+    first_pass: &FirstPass,
+) -> Ended {
     let state = context.store.current();
     let mut watches = Watches::default();
     let dynamic = controller.dynamic_resources(&state).into_iter().map(|(resource, _)| resource);
     for resource in controller.resources().into_iter().chain(dynamic) {
         watches.add(&context.store, resource, state.revision());
     }
+    let first_pass = controller.takes_turns().then_some(first_pass);
+    let (turn, early_events) = match first_pass {
+        None => (None, None),
+        Some(first_pass) => tokio::select! {
+            biased;
+            turn = first_pass.turn() => (Some(turn), None),
+            events = watches.next() => match events {
+                Ok(events) => (Some(first_pass.urgent_turn().await), Some(events)),
+                Err(_) => return Ended::WatchLost,
+            },
+        },
+    };
     let listing = Arc::clone(controller);
-    let queue = reads::scan(state, move |state| Queue::with_initial(listing.all_keys(state))).await;
+    let queue = reads::scan(state, move |state| initial_queue(&*listing, state)).await;
+    drop(turn);
+    let ticket = Ticket::new(first_pass);
     let running = FuturesUnordered::new();
     let clock_corrections = context.real_time().corrections();
     let mut worker =
-        Worker { controller: &**controller, context, watches, clock_corrections, queue, running, batches: 0 };
+        Worker { controller: &**controller, context, watches, clock_corrections, queue, ticket, running, batches: 0 };
+    if let Some(events) = early_events
+        && let ControlFlow::Break(ended) = worker.queue_events(Ok(events))
+    {
+        return ended;
+    }
     let mut spent = Duration::ZERO;
     loop {
         let (flow, busy) = timed(worker.step(reporter)).await;
@@ -165,9 +202,15 @@ async fn list_and_watch(controller: &Arc<dyn Controller>, context: &Context, rep
         spent += busy;
         if spent >= TIME_SLICE {
             spent = Duration::ZERO;
+            worker.ticket.end_turn();
             tokio::task::yield_now().await;
         }
     }
+}
+
+fn initial_queue(controller: &dyn Controller, state: &State) -> Queue {
+    let keys = controller.all_keys(state);
+    Queue::with_initial(if controller.takes_turns() { newest_first(keys, state) } else { keys })
 }
 
 /// The state of a running controller.
@@ -177,6 +220,7 @@ struct Worker<'a> {
     watches: Watches,
     clock_corrections: watch::Receiver<()>,
     queue: Queue,
+    ticket: Ticket<'a>,
     /// Each sync ends with its CPU time.
     running: FuturesUnordered<BoxFuture<'a, ((Key, Outcome), Duration)>>,
     /// Batches of events that were read since the running syncs last had a turn of their own.
@@ -194,7 +238,15 @@ impl Worker<'_> {
             }
         }
         self.queue.advance(Instant::now());
-        let next = if self.running.len() < self.controller.concurrency() { self.queue.take() } else { None };
+        let has_room = self.running.len() < self.controller.concurrency();
+        let wants_turn = has_room && self.queue.has_initial();
+        if !wants_turn {
+            self.ticket.withdraw();
+        }
+        let lacks_turn = wants_turn && self.ticket.lacks_turn();
+        // Without a turn, keys of the first pass get only their share between changed keys.
+        let may_start = has_room && (!lacks_turn || self.queue.has_ready());
+        let next = if may_start { self.queue.take() } else { None };
         let has_started = next.is_some();
         if let Some(key) = next {
             self.running.push(timed(sync(self.controller, key)).boxed());
@@ -210,8 +262,10 @@ impl Worker<'_> {
             }
         };
         tokio::select! {
-            // Events first: the more of them are read before a sync, the fewer syncs they cause.
             biased;
+            // Other controllers wait until this turn is taken.
+            () = self.ticket.wait(), if lacks_turn => ControlFlow::Continue(()),
+            // Events before syncs: the more of them are read before a sync, the fewer syncs they cause.
             events = self.watches.next() => self.queue_events(events),
             Some(((key, outcome), busy)) = self.running.next() => self.finish(key, outcome, busy),
             () = timer => ControlFlow::Continue(()),

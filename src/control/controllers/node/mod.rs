@@ -153,6 +153,10 @@ impl Controller for NodeLifecycle {
         COMPONENT
     }
 
+    fn takes_turns(&self) -> bool {
+        false
+    }
+
     fn concurrency(&self) -> usize {
         // Each also writes the pods of its node.
         CONCURRENCY / 8

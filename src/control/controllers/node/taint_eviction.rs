@@ -224,6 +224,10 @@ impl Controller for TaintEviction {
         COMPONENT
     }
 
+    fn takes_turns(&self) -> bool {
+        false
+    }
+
     fn concurrency(&self) -> usize {
         super::CONCURRENCY
     }

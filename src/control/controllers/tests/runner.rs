@@ -12,6 +12,7 @@ use state::Event;
 
 use super::*;
 use crate::framework::backlog::Activities;
+use crate::framework::first_pass::FirstPass;
 use crate::framework::reads::INLINE_MAX;
 use crate::framework::runner::{Controller, Requeue, keys_of, supervise};
 use crate::{Context, Error};
@@ -71,10 +72,11 @@ async fn sync_all(count: usize, floods: bool) -> ThreadId {
     let reporter = Activities::new(fenced.clone()).add("probe");
     let recorder = events::recorder(fenced.clone(), Stopping::never());
     let options = Options::new("PEM", seal(), Arc::new(|_| Box::pin(async { Ok(()) })));
+    let first_pass = Arc::new(FirstPass::new(fenced.clone(), None));
     let context = Context { store: fenced, registry: registry(&store), recorder, options: Arc::new(options) };
     let probe = Arc::new(Probe { direct, floods, listed_on: Mutex::default(), synced: Mutex::default() });
     let (controller, tenure) = (Arc::clone(&probe) as Arc<dyn Controller>, Shutdown::new());
-    let running = tokio::spawn(supervise(controller, context, reporter, tenure.clone()));
+    let running = tokio::spawn(supervise(controller, context, reporter, first_pass, tenure.clone()));
     testkit::until_async("a sync of every key", async || probe.synced.lock().unwrap().len() == count + 1).await;
     tenure.trigger();
     running.await.unwrap();

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use state::State;
+use state::{Revision, State};
 use store::Store;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, watch};
 
 use super::mirror::Mirror;
 
@@ -19,7 +19,7 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub struct Standby {
     mirror: Arc<Mutex<Mirror>>,
-    pub(super) planned: Notify,
+    handled: watch::Sender<Option<Revision>>,
 }
 
 impl Standby {
@@ -36,9 +36,13 @@ impl Standby {
         }
     }
 
-    /// Waits until the scheduler has made its first plan.
-    pub async fn planned(&self) {
-        self.planned.notified().await;
+    /// The newest revision for which the scheduler has written a plan, or had nothing to do; `None` before its first plan.
+    pub fn progress(&self) -> watch::Receiver<Option<Revision>> {
+        self.handled.subscribe()
+    }
+
+    pub(super) fn report_handled(&self, revision: Revision) {
+        self.handled.send_replace(Some(revision));
     }
 
     pub(super) async fn catch_up(&self, state: State) -> Result<(), tokio::task::JoinError> {

@@ -149,7 +149,34 @@ async fn the_scheduler_reports_that_it_is_ready_even_without_pods() {
     let (store, _direct, fenced) = world();
     let (ready, shutdown) = (Arc::new(Standby::default()), base::Shutdown::new());
     let running = tokio::spawn(run(fenced, registry(&store), Arc::clone(&ready), shutdown.stopping()));
-    tokio::time::timeout(Duration::from_secs(20), ready.planned()).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), ready.progress().wait_for(Option::is_some)).await.unwrap().unwrap();
+    shutdown.trigger();
+    running.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_revision_is_reported_as_handled_only_after_its_pod_is_bound() {
+    let (store, direct, fenced) = world();
+    let standby = Arc::new(Standby::default());
+    let shutdown = base::Shutdown::new();
+    put(&store, node("n1", "1")).await;
+    put(&store, pod("a", "100m")).await;
+    let (seen, at_binding) = tokio::sync::oneshot::channel();
+    let progress = standby.progress();
+    direct.before_next_proposal(move |_| seen.send(*progress.borrow()).unwrap());
+    let running = tokio::spawn(run(fenced, registry(&store), Arc::clone(&standby), shutdown.stopping()));
+    assert_eq!(at_binding.await.unwrap(), None);
+
+    // The first change needs a plan, and the second does not.
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "e", "uid": "e"}});
+    for change in [pod("b", "100m"), namespace] {
+        put(&store, change).await;
+        let revision = Some(store.current().revision());
+        let mut progress = standby.progress();
+        let handled = progress.wait_for(|handled| *handled >= revision);
+        tokio::time::timeout(Duration::from_secs(20), handled).await.unwrap().unwrap();
+        assert!(store.current().list(&"pods".into()).all(|pod| pod.meta().field("spec.nodeName") == "n1"));
+    }
     shutdown.trigger();
     running.await.unwrap();
 }

@@ -186,6 +186,10 @@ impl Controller for Failover {
         COMPONENT
     }
 
+    fn takes_turns(&self) -> bool {
+        false
+    }
+
     fn resources(&self) -> Vec<Resource> {
         vec!["nodes".into(), LEASES.into(), pods(), SETS.into(), CLASSES.into(), VOLUMES.into()]
     }
