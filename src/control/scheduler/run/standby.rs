@@ -26,13 +26,16 @@ impl Standby {
     /// Follows the state until the future is dropped. A batch that has begun is completed even then.
     pub async fn follow(&self, store: &Store) {
         let mut changes = store.changes();
-        changes.mark_changed();
-        while changes.changed().await.is_ok() {
-            tokio::time::sleep(BATCH_INTERVAL).await;
+        // The first read is not delayed: it takes longest, and a master that has just started may soon have to lead.
+        loop {
             changes.mark_unchanged();
             if let Err(error) = self.catch_up(store.current()).await {
                 return tracing::warn!(%error, "failed to update the scheduler's snapshot, so a failover will be slower");
             }
+            if changes.changed().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(BATCH_INTERVAL).await;
         }
     }
 
@@ -86,6 +89,15 @@ mod tests {
             assert_eq!([stepper.node_of("first"), stepper.node_of("second")], ["small", ""]);
         }
         assert_eq!(costs[0], costs[1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_read_does_not_wait_for_a_batch() {
+        let stepper = Stepper::new();
+        let standby = Standby::default();
+        put(&stepper.store, pod("a", "1")).await;
+        let _ = tokio::time::timeout(BATCH_INTERVAL / 2, standby.follow(&stepper.store)).await;
+        assert_eq!(standby.take().await.revision, Some(stepper.store.current().revision()));
     }
 
     #[tokio::test]
