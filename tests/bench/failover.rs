@@ -1,4 +1,5 @@
-//! Kills the leading member, and times the first write and the first bound pod after that.
+//! Kills the leading member, and times three steps in a row from then: the first write, the binding of a new pod, and
+//! that of a new Deployment's pod, which also needs the controllers.
 //!
 //! The failure is SIGKILL to Barque's leading master, or to all four processes of the Kubernetes member whose scheduler
 //! leads. That member need not lead etcd, so Kubernetes may write without an election.
@@ -14,10 +15,10 @@ use testkit::Wait;
 use tokio::time::{Instant, interval_at, timeout};
 
 use crate::api::Api;
-use crate::manifests::{self, CONFIG_MAPS, PODS};
+use crate::manifests::{self, CONFIG_MAPS, Constraint, DEPLOYMENTS, PODS};
 use crate::plane::Plane;
 
-/// How the name of the pod that is created after the failure begins.
+/// How the names of the pods that are created after the failure begin.
 pub const PROBE: &str = "probe";
 /// Interval between attempts, and so the resolution of the times.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -26,7 +27,7 @@ const WRITES_MAX: usize = 200;
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Returns the killed member and the times.
-pub async fn measure(plane: &Plane) -> Result<(usize, [(&'static str, f64); 2]), Error> {
+pub async fn measure(plane: &Plane) -> Result<(usize, [(&'static str, f64); 3]), Error> {
     let leader = plane.leader().await?;
     let survivors = [plane.api(leader + 1).connect().await?, plane.api(leader + 2).connect().await?];
     println!("  killing the leader");
@@ -34,9 +35,12 @@ pub async fn measure(plane: &Plane) -> Result<(usize, [(&'static str, f64); 2]),
     let began = Instant::now();
     let recovery = async {
         let api = first_write(&survivors, INTERVAL, DEADLINE, create_config_map).await;
-        let write = began.elapsed();
+        let written = began.elapsed().as_secs_f64();
         bind_pod(&api).await?;
-        Ok((leader, [("write_s", write.as_secs_f64()), ("bound_s", began.elapsed().as_secs_f64())]))
+        let bound = began.elapsed().as_secs_f64();
+        deploy(&api).await?;
+        let deployed = began.elapsed().as_secs_f64();
+        Ok((leader, [("write_s", written), ("bound_s", bound), ("deployed_s", deployed)]))
     };
     let late = |_| Error::Aborted(format!("no pod was bound within {DEADLINE:?} after the leader was killed"));
     timeout(DEADLINE, recovery).await.map_err(late)?
@@ -84,5 +88,14 @@ async fn bind_pod(api: &Api) -> Result<(), Error> {
     let path = format!("{PODS}/{name}");
     let is_bound = async || api.get(&path).await.is_ok_and(|pod| pod["spec"]["nodeName"].is_string());
     Wait::new("a bound pod").within(DEADLINE).every(INTERVAL).poll_async(is_bound).await?;
+    Ok(())
+}
+
+async fn deploy(api: &Api) -> Result<(), Error> {
+    let name = manifests::unique(PROBE);
+    api.create(DEPLOYMENTS, &manifests::deployment(&name, 1, Constraint::Plain)).await?;
+    let path = format!("{PODS}?labelSelector=app%3D{name}");
+    let is_bound = async || api.get(&path).await.is_ok_and(|pods| pods["items"][0]["spec"]["nodeName"].is_string());
+    Wait::new("a Deployment's bound pod").within(DEADLINE).every(INTERVAL).poll_async(is_bound).await?;
     Ok(())
 }

@@ -127,7 +127,13 @@ const TABLES: &[Table] = &[
         benchmark: "scale",
         case: Some("leader"),
         size: "Nodes",
-        columns: &[FAILOVER[0], FAILOVER[1], ("restart_s", "Restart, s"), NOT_READY],
+        columns: &[
+            FAILOVER[0],
+            FAILOVER[1],
+            ("deployed_s", "Then a Deployment's, s"),
+            ("restart_s", "Restart, s"),
+            NOT_READY,
+        ],
     },
     Table {
         title: "Hollow nodes: a tenth of the nodes die",
