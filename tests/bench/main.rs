@@ -47,11 +47,11 @@ use crate::api::failed;
 use crate::options::Options;
 use crate::results::Results;
 
-/// Without a subcommand: requests, scheduling and operations.
 /// The allocator of `barque`, so that agents in this process cost what real ones do.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Without a subcommand: requests, scheduling and operations.
 #[derive(Debug, Parser)]
 #[command(name = "bench", args_conflicts_with_subcommands = true)]
 struct Cli {

@@ -79,7 +79,7 @@ struct State<T> {
     last_error: Option<String>,
 }
 
-/// What a reflector does about an event that it cannot decode.
+/// A reflector's reaction to an event that it cannot decode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Undecodable {
     /// The object's last good state stays.

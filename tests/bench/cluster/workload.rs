@@ -19,9 +19,9 @@ const NAMESPACE_DEADLINE: Duration = Duration::from_secs(60);
 /// The pods that an application's NetworkPolicy admits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Peers {
-    /// Those of one other application
+    /// The pods of one other application
     Caller,
-    /// All of its namespace
+    /// All pods of its namespace
     Namespace,
 }
 

@@ -256,7 +256,9 @@ impl Feed {
                 Wake::Events(events) => {
                     self.write_events(&mut out, events).await;
                     // A watch that is behind sends the rest at once.
-                    if let Some(pace) = self.pace.as_mut().filter(|_| !self.watch.is_behind()) {
+                    if let Some(pace) = &mut self.pace
+                        && !self.watch.is_behind()
+                    {
                         pace.end_batch();
                     }
                 }

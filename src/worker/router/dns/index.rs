@@ -28,7 +28,7 @@ struct Addresses {
 }
 
 impl Index {
-    /// What [`Self::new`] keeps from one view to the next.
+    /// The subset of Services that [`Self::new`] keeps from one view to the next.
     pub fn headless_services() -> Subset {
         Subset::new(|service| service.headless)
     }
