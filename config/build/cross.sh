@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
 # Builds a program for a platform that Barque is released for. Installs the toolchain if it is missing.
-#   cross.sh PLATFORM dev|release FILE   builds the program, and copies it to the file
-#   cross.sh PLATFORM crates FILE        writes the tree of the crates that the build compiles for the platform
+#   cross.sh PLATFORM dev|release FILE        builds the program, and copies it to the file
+#   cross.sh PLATFORM instrumented FILE       builds a release program that counts which of its code runs
+#   cross.sh PLATFORM release FILE TRAINING   optimizes by such counts, which config/package/train.sh has written
+#   cross.sh PLATFORM crates FILE             writes the tree of the crates that the build compiles for the platform
 # The platforms of the whole program are linux-amd64 and linux-arm64. Those of the client are client-linux-amd64,
 # client-linux-arm64, client-macos-amd64, client-macos-arm64 and client-windows-amd64.
 set -euo pipefail
@@ -13,14 +15,16 @@ CHECKOUT=$(cd "$(dirname "$0")/../.." && pwd)
 . "$CHECKOUT/config/build/toolchains/rust.sh"
 
 usage() {
-  say "usage: cross.sh linux-ARCH|client-linux-ARCH|client-macos-ARCH|client-windows-amd64 dev|release|crates FILE (ARCH: amd64 or arm64)"
+  say "usage: cross.sh linux-ARCH|client-linux-ARCH|client-macos-ARCH|client-windows-amd64 dev|release|instrumented|crates FILE [TRAINING]"
+  say "ARCH is amd64 or arm64"
   exit 2
 }
 
-[ $# -eq 3 ] || usage
+[ $# -eq 3 ] || { [ $# -eq 4 ] && [ "$2" = release ]; } || usage
 PLATFORM=$1
 PROFILE=$2
 OUT=$(realpath -m "$3")
+TRAINING=${4:+$(realpath -e "$4")}
 BUILD=${BARQUE_BUILD:-$HOME/.cache/barque/build}
 
 case "${PLATFORM#client-}" in
@@ -50,8 +54,9 @@ if [ "$PROFILE" = crates ]; then
 fi
 
 case "$PROFILE" in
-  dev) BUILT=$BUILD/target/$TARGET/debug/$PROGRAM ;;
-  release) BUILT=$BUILD/target/$TARGET/release/$PROGRAM ;;
+  dev) CARGO_PROFILE=dev BUILT=$BUILD/target/$TARGET/debug/$PROGRAM ;;
+  # Counts belong to the names of functions, which contain a hash of the target and of Cargo's profile.
+  release | instrumented) CARGO_PROFILE=release BUILT=$BUILD/target/$TARGET/release/$PROGRAM ;;
   *) usage ;;
 esac
 if [ "$SYSTEM" = windows ]; then BUILT+=.exe; fi
@@ -83,15 +88,21 @@ use_rust "$TARGET"
 . "$CHECKOUT/config/build/toolchains/$SYSTEM.sh"
 use_toolchain "$TARGET"
 hide_build_paths
+# The compiler reads a copy at a fixed path, because Cargo keeps another set of compiled crates for each set of flags.
+TRAINING_COPY=$BUILD/training.profdata
+if [ "$PROFILE" = instrumented ]; then add_rust_flags -Cprofile-generate; fi
+if [ -n "$TRAINING" ]; then add_rust_flags "-Cprofile-use=$TRAINING_COPY"; fi
 if [ "$PROGRAM" = barque ]; then "$CHECKOUT/config/build/rocksdb.sh" build "$LINUX_TOOLS"; fi
 
 mkdir -p "$(dirname "$OUT")"
 DRAFT=$OUT.part
 trap 'rm -f "$DRAFT"' EXIT
-# The copy is made under the lock of the build tree, before another checkout can replace the program.
+# The copies are made under the lock of the build tree, so that no other checkout replaces a file in between.
 # shellcheck disable=SC2016 # the inner shell expands them
-BUILT=$BUILT DRAFT=$DRAFT "$CHECKOUT/config/build/in_build_tree.sh" sh -ec '"$@"; cp "$BUILT" "$DRAFT"' sh \
-  cargo build --locked --profile "$PROFILE" --target "$TARGET" "${PACKAGES[@]}" --bin "$PROGRAM"
+UNDER_LOCK='[ -z "$TRAINING" ] || rsync --checksum "$TRAINING" "$TRAINING_COPY"; "$@"; cp "$BUILT" "$DRAFT"'
+export BUILT DRAFT TRAINING TRAINING_COPY
+"$CHECKOUT/config/build/in_build_tree.sh" sh -ec "$UNDER_LOCK" sh \
+  cargo build --locked --profile "$CARGO_PROFILE" --target "$TARGET" "${PACKAGES[@]}" --bin "$PROGRAM"
 
 if [ "$SYSTEM" = linux ]; then
   if [[ $TARGET == aarch64-* ]]; then "$CHECKOUT/config/build/check_armv8.sh" "$LINUX_TOOLS-objdump" "$DRAFT"; fi

@@ -4,6 +4,7 @@
 import argparse
 import fcntl
 import fnmatch
+import hashlib
 import os
 import platform
 import shutil
@@ -22,6 +23,7 @@ from steps import CHECKSUMS, Steps, checksums, results
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 LICENSES = "THIRD-PARTY-LICENSES.txt"
+TRAINING = "training.profdata"
 
 
 def host_architecture() -> str:
@@ -34,16 +36,44 @@ def host_architecture() -> str:
 class Release:
     """The steps of a release. Each method that takes a `folder` writes its files there."""
 
-    def __init__(self, sources: Sources, profile: str) -> None:
+    def __init__(self, sources: Sources, profile: str, trainings: Path) -> None:
         self.sources = sources
         self.profile = profile
+        self.trainings = trainings
         self.scripts = sources.directory / "config"
 
-    def build(self, program: Program, profile: str, folder: Path) -> None:
-        file = folder / program.file_name
+    def compile(self, program: Program, profile: str, training: Path | None, folder: Path) -> None:
         commit = {"BARQUE_COMMIT": self.sources.commit} if self.sources.commit else {}
-        command = [self.scripts / "build/cross.sh", program.platform, profile, file]
-        subprocess.run([str(word) for word in command], check=True, env=os.environ | commit)
+        command = [str(self.scripts / "build/cross.sh"), program.platform, profile, str(folder / program.file_name)]
+        if training:
+            command.append(str(training))
+        subprocess.run(command, check=True, env=os.environ | commit)
+
+    def train(self, instrumented: Path, folder: Path) -> None:
+        """Reuses the last training if program and load are the same, because a new one recompiles every crate."""
+        script = self.scripts / "package/train.sh"
+        digest = hashlib.sha256()
+        for file in (instrumented, script, *sorted(self.scripts.glob("package/training/*"))):
+            digest.update(file.read_bytes())
+        kept = self.trainings / digest.hexdigest()
+        if kept.exists():
+            shutil.copyfile(kept, folder / TRAINING)
+            return
+        subprocess.run([script, instrumented, folder / TRAINING], check=True)
+        shutil.rmtree(self.trainings, ignore_errors=True)
+        self.trainings.mkdir()
+        os.replace(shutil.copyfile(folder / TRAINING, self.trainings / "draft"), kept)
+
+    def is_trained(self, program: Program) -> bool:
+        """Whether a program gets profile-guided optimization, for which its architecture has to run on this machine.
+
+        The Linux client gets it only because it shares the compiled crates of the whole program.
+        """
+        return self.profile == "release" and program.system == "linux" and program.architecture == host_architecture()
+
+    def build(self, program: Program, profile: str, training: Path | None, folder: Path) -> None:
+        self.compile(program, profile, training, folder)
+        file = folder / program.file_name
         check_paths(program, file.read_bytes(), build_paths())
         if program.system == "linux":
             subprocess.run([self.scripts / "package/check_portable.sh", file], check=True)
@@ -96,17 +126,23 @@ def run_steps(release: Release, programs: list[Program], directory: Path) -> lis
     host = Program("linux", host_architecture(), is_client=False)
     first_packaged = next(program for program in programs if not program.is_client)
     needs_host_client = first_packaged != host
-    total = 2 * len(programs) + needs_host_client + is_whole_release(programs)
+    needs_training = any(release.is_trained(program) for program in programs)
+    total = 2 * len(programs) + needs_host_client + 2 * needs_training + is_whole_release(programs)
     steps = Steps(directory, release.sources.digest, total)
 
     built = {}
     if needs_host_client:
         client = Program("linux", host.architecture, is_client=True)
-        built[host] = steps.run("build-manual-pages", partial(release.build, client, "dev")) / client.file_name
+        built[host] = steps.run("build-manual-pages", partial(release.build, client, "dev", None)) / client.file_name
+
+    training = None
+    if needs_training:
+        instrumented = steps.run("build-instrumented", partial(release.compile, host, "instrumented", None))
+        training = steps.run("train", partial(release.train, instrumented / host.file_name)) / TRAINING
 
     files = []
     for program in programs:
-        build = partial(release.build, program, release.profile)
+        build = partial(release.build, program, release.profile, training if release.is_trained(program) else None)
         built[program] = steps.run(f"build-{program.platform}", build) / program.file_name
         if program.is_client:
             pack = partial(release.pack_client, program, built[program])
@@ -179,7 +215,8 @@ def make_release(programs: list[Program], profile: str, folder: Path) -> None:
         origin = f"commit {sources.commit}" if sources.commit else "sources without a commit"
         changes = ", WITH UNCOMMITTED CHANGES" if sources.has_uncommitted_changes else ""
         print(f"release: Barque {sources.version} from {origin}{changes}, profile {profile}", flush=True)
-        publish(run_steps(Release(sources, profile), programs, work / "steps"), programs, folder)
+        release = Release(sources, profile, work / "trainings")
+        publish(run_steps(release, programs, work / "steps"), programs, folder)
 
 
 def main() -> int:

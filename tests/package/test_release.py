@@ -16,14 +16,20 @@ from programs import ReleaseError
 
 # A "program" is the word in src/word and the commit. $HOOK runs while it is half written.
 CROSS = """#!/bin/sh -e
-echo "$1" >>"$LOG"
+[ "$2" = instrumented ] || echo "$1" >>"$LOG"
+[ -z "$4" ] || echo "$1 by $(cat "$4")" >>"$LOG.trained"
 cat "$(dirname "$0")/../../src/word" >"$3"
 eval "$HOOK"
 echo "$BARQUE_COMMIT" >>"$3"
 """
+TRAIN = """#!/bin/sh -e
+echo training >>"$LOG.trained"
+echo "counts of $(head -n 1 "$1")" >"$2"
+"""
 PACKAGE = """#!/bin/sh
 cp "$1" "$2/barque_1.0.0_$(basename "$(dirname "$1")" | cut -d- -f3).deb"
 """
+OWN, OTHER = ("amd64", "arm64") if os.uname().machine == "x86_64" else ("arm64", "amd64")
 COMPONENTS = "Component = object\ndef linked_components(sources, program): return []\n"
 
 
@@ -43,6 +49,7 @@ class Release(unittest.TestCase):
             "config/package/build.sh": PACKAGE,
             "config/package/check_portable.sh": "#!/bin/sh\n",
             "config/package/components.py": COMPONENTS,
+            "config/package/train.sh": TRAIN,
         }
         for name, content in files.items():
             file = self.checkout / name
@@ -65,6 +72,7 @@ class Release(unittest.TestCase):
 
     def release(self, *options: str, hook: str = "") -> subprocess.CompletedProcess[str]:
         (self.folder / "log").write_text("")
+        (self.folder / "log.trained").write_text("")
         settings = {"BARQUE_BUILD": str(self.folder / "build"), "LOG": str(self.folder / "log"), "HOOK": hook}
         command = [sys.executable, "-B", str(self.checkout / "config/package/release.py"), *options, str(self.out)]
         return subprocess.run(command, env=os.environ | settings, check=False, capture_output=True, text=True)
@@ -76,6 +84,10 @@ class Release(unittest.TestCase):
         if not options:
             subprocess.run(["sha256sum", "--check", "--quiet", "SHA256SUMS"], cwd=self.out, check=True)
         return (self.folder / "log").read_text().split()
+
+    def trained(self) -> list[str]:
+        """The trainings of the last release, and the builds that used one."""
+        return (self.folder / "log.trained").read_text().splitlines()
 
     def packaged(self) -> list[str]:
         return [file.read_text() for file in self.out.glob("*.deb")]
@@ -111,10 +123,39 @@ class Release(unittest.TestCase):
         self.assertEqual(self.packaged(), [f"one\n{commit}"] * 2)
 
     def test_packages_of_another_architecture_get_their_manual_pages_from_a_client_of_this_one(self) -> None:
-        own, other = ("amd64", "arm64") if os.uname().machine == "x86_64" else ("arm64", "amd64")
-        self.assertEqual(self.built("--packages-for", other), [f"client-linux-{own}", f"linux-{other}"])
-        self.assertEqual(self.built("--packages-for", "host"), [f"linux-{own}"])
+        self.assertEqual(self.built("--packages-for", OTHER), [f"client-linux-{OWN}", f"linux-{OTHER}"])
+        self.assertEqual(self.built("--packages-for", "host"), [f"linux-{OWN}"])
         self.assertEqual(len(self.packaged()), 2, "the packages of the other architecture stay")
+
+    def test_linux_programs_of_this_architecture_are_optimized_by_one_training_of_the_same_sources(self) -> None:
+        self.built()
+        self.assertEqual(
+            self.trained(), ["training", f"linux-{OWN} by counts of one", f"client-linux-{OWN} by counts of one"]
+        )
+        (self.checkout / "src/word").write_text("two\n")
+        self.built()
+        self.assertEqual(self.trained()[:2], ["training", f"linux-{OWN} by counts of two"])
+
+    def test_training_is_repeated_for_another_load_but_not_for_another_manual(self) -> None:
+        self.built()
+        (self.checkout / "docs").mkdir()
+        (self.checkout / "docs/notes.md").touch()
+        self.built()
+        self.assertEqual(self.trained()[0], f"linux-{OWN} by counts of one")
+        (self.checkout / "config/package/training/shop.yaml").write_text("another load")
+        self.built()
+        self.assertEqual(self.trained()[0], "training")
+
+    def test_development_programs_and_those_of_another_architecture_need_no_training(self) -> None:
+        for options in (["--packages-for", OTHER], ["--profile", "dev"]):
+            self.built(*options)
+            self.assertEqual(self.trained(), [], options)
+
+    def test_failed_training_ends_the_release(self) -> None:
+        (self.checkout / "config/package/train.sh").write_text("#!/bin/sh\nexit 1\n")
+        result = self.release()
+        self.assertEqual((result.returncode, list(self.out.iterdir())), (1, []))
+        self.assertIn("train.sh failed", result.stderr)
 
     def test_single_package_is_not_mixed_into_a_release(self) -> None:
         self.built()

@@ -1,0 +1,152 @@
+#!/usr/bin/env bash
+# Runs an instrumented program under load, and writes the profile that guides the optimization of the release program.
+#   train.sh PROGRAM FILE
+#
+# The load is a local cluster with simulated containers, in which kubectl deploys, updates and deletes the applications of
+# training/. It differs from the loads of the benchmarks on purpose: their gains should hold for other users too.
+set -euo pipefail
+
+HERE=$(cd "$(dirname "$0")" && pwd)
+# shellcheck source=config/build/install_functions.sh
+. "$HERE/../build/install_functions.sh"
+
+[ $# -eq 2 ] || { say "usage: train.sh PROGRAM FILE"; exit 2; }
+PROGRAM=$(realpath "$1")
+OUT=$2
+
+NODES=40
+TEAMS=(north south east west)
+SHOPS_PER_TEAM=6
+SETTINGS_PER_TEAM=1500
+PATIENCE=10m
+
+WORK=$(mktemp -d)
+export KUBECONFIG=$WORK/cluster/kubeconfig KUBECACHEDIR=$WORK/cache
+# Each process adds its counts to this file when it exits. A killed process adds nothing.
+export LLVM_PROFILE_FILE=$WORK/counts/%m.profraw
+PATH=$PATH:${BARQUE_BIN:-$HOME/.cache/barque/bin}
+
+hollow_nodes=
+watches=()
+
+stop_processes() {
+  local pid
+  for pid in "${watches[@]}" $hollow_nodes; do
+    kill "$pid" 2>/dev/null || true
+    wait "$pid" || true
+  done
+  watches=()
+  hollow_nodes=
+  if [ -d "$WORK/cluster" ]; then "$PROGRAM" down --dir "$WORK/cluster" >/dev/null; fi
+}
+
+clean_up() {
+  local status=$?
+  stop_processes || true
+  if [ "$status" -eq 0 ]; then
+    rm -rf "$WORK"
+  else
+    say "the training has failed; the cluster's logs are in $WORK"
+  fi
+}
+trap clean_up EXIT
+
+# The profile's format belongs to the compiler's version of LLVM.
+install_llvm_tools() {
+  local version
+  version=$(rustc -vV | sed -n 's/^LLVM version: //p')
+  LLVM_TOOLS=$BARQUE_TOOLCHAINS/llvm-tools-$version
+  conda_environment "$LLVM_TOOLS" "llvm-tools=${version%.*}"
+}
+
+start_cluster() {
+  # Long election timeouts, because the instrumented program is slow.
+  "$PROGRAM" up --dir "$WORK/cluster" --nodes 1 --runtime sim --detach \
+    --timers '{electionMsMin: 1000, electionMsMax: 2000}' >/dev/null
+  "$PROGRAM" hollow --nodes "$NODES" --no-taint --keep-nodes >>"$WORK/hollow.log" 2>&1 &
+  hollow_nodes=$!
+}
+
+# Watches like those of operators, and of the routers that simulated nodes lack.
+start_watches() {
+  local path
+  for path in \
+    'api/v1/pods?watch=1' \
+    'api/v1/configmaps?watch=1&labelSelector=kind=setting' \
+    'api/v1/services?watch=1&barqueCompact=1' \
+    'api/v1/nodes?watch=1&barqueCompact=1' \
+    'apis/discovery.k8s.io/v1/endpointslices?watch=1&barqueCompact=1'; do
+    for _ in 1 2 3; do
+      kubectl get --raw "/$path" >/dev/null 2>&1 &
+      watches+=($!)
+    done
+  done
+}
+
+# Runs a function for all teams at once, and fails if one of the calls does.
+for_each_team() { # FUNCTION ARGUMENT...
+  local team pid
+  local calls=()
+  for team in "${TEAMS[@]}"; do
+    "$1" "$team" "${@:2}" >/dev/null &
+    calls+=($!)
+  done
+  for pid in "${calls[@]}"; do
+    wait "$pid"
+  done
+}
+
+# Prints a manifest of training/ several times, each with its own number.
+manifests() { # NAME COUNT RELEASE
+  local template number
+  template=$(<"$HERE/training/$1.yaml")
+  template=${template//RELEASE/$3}
+  for number in $(seq "$2"); do
+    printf -- '---\n%s\n' "${template//NUMBER/$number}"
+  done
+}
+
+create_team() { # TEAM
+  kubectl create namespace "$1"
+  kubectl apply --namespace "$1" --filename "$HERE/training/team.yaml"
+}
+
+deploy_shops() { # TEAM RELEASE
+  local flags=()
+  if [[ $1 == *th ]]; then flags+=(--server-side); fi
+  manifests shop "$SHOPS_PER_TEAM" "$2" | kubectl apply --namespace "$1" "${flags[@]}" --filename -
+  kubectl rollout status deployments --namespace "$1" --timeout "$PATIENCE"
+  kubectl get all,events --namespace "$1" --output wide
+  kubectl get pods --namespace "$1" --selector app=shop-1 --output json
+}
+
+edit_settings() { # TEAM
+  manifests setting "$SETTINGS_PER_TEAM" 1 | kubectl create --namespace "$1" --filename -
+  manifests setting $((SETTINGS_PER_TEAM / 3)) 2 | kubectl replace --namespace "$1" --filename -
+  manifests setting $((SETTINGS_PER_TEAM / 3)) 2 | kubectl get --namespace "$1" --output name --filename -
+}
+
+delete_team() { # TEAM
+  kubectl delete namespace "$1" --timeout "$PATIENCE"
+}
+
+install_llvm_tools
+say "training: starting a cluster"
+start_cluster
+start_watches
+for_each_team create_team
+for release in 1 2 3; do
+  say "training: release $release of the applications"
+  for_each_team deploy_shops "$release"
+done
+say "training: writing and reading small objects"
+for_each_team edit_settings
+say "training: restarting the cluster"
+stop_processes
+start_cluster
+for_each_team deploy_shops 4
+say "training: deleting the applications"
+for_each_team delete_team
+stop_processes
+# A sparse profile omits the functions that never ran, such as those of backups. They would otherwise be optimized for size.
+"$LLVM_TOOLS/bin/llvm-profdata" merge --sparse --output "$OUT" "$WORK"/counts/*.profraw
