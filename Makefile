@@ -160,8 +160,8 @@ endif
 
 # `make chaos`, `test-machines` and `test-package` run the development build, which `make up` and `make test` share.
 # With RELEASE=1 they and `make bench` run the program that people install, which limits on time and memory are meant for.
-PROGRAMS := --locked --package barque --package chaos --package flawed --package bench --bin barque
-BUILD_RELEASE := cargo build --release $(PROGRAMS)
+PROGRAMS := --locked --package barque --package chaos --package flawed --package bench
+BUILD_OPTIMIZED := cargo build --profile profiling $(PROGRAMS)
 ifneq ($(and $(filter command,$(origin RELEASE)),$(filter-out 0 1,$(RELEASE))),)
 $(error RELEASE=$(RELEASE) is not understood: use RELEASE=1 for the release program, or omit it)
 endif
@@ -174,15 +174,16 @@ override BENCH += --beside $(or $(BARQUE_RELEASED),$(error set BARQUE_RELEASED, 
 endif
 endif
 ifeq ($(RELEASE),1)
-BUILD_TESTED := $(BUILD_RELEASE)
-TESTED := $(TARGET)/release
-BUILD_MEASURED := $(BUILD_RELEASE)
-MEASURED := $(TARGET)/release
+# Only the tools are built here. `barque` comes from its package, because Cargo alone builds it without a training.
+BUILD_TESTED := $(BUILD_OPTIMIZED)
+TESTED := $(TARGET)/profiling
+BUILD_MEASURED := $(BUILD_OPTIMIZED)
+chaos bench: tools-package
+WITH_PROGRAM = $(WITH_PACKAGES) dpkg-deb --extract "$$packages"/*.deb "$$packages" && BARQUE_PROGRAM=$$packages/usr/bin/barque
 else
-BUILD_TESTED := cargo build $(PROGRAMS) --features barque/shared-build
+BUILD_TESTED := cargo build $(PROGRAMS) --bin barque --features barque/shared-build
 TESTED := $(TARGET)/debug
-BUILD_MEASURED := cargo build --profile profiling $(PROGRAMS)
-MEASURED := $(TARGET)/profiling
+BUILD_MEASURED := $(BUILD_OPTIMIZED) --bin barque
 # Published figures come from the release program only.
 bench: export BARQUE_BENCH_OUT := $(BARQUE_BUILD)/plots
 # The packages of the development build are compressed quickly.
@@ -195,11 +196,11 @@ endif
 IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
 chaos: tools-build tools-test
 	$(if $(filter 1,$(RELEASE)),,@echo 'chaos: this is the development build; limits on time and memory are meant for RELEASE=1.')
-	$(IN_TREE) sh -c '$(BUILD_TESTED) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TESTED)/chaos $(CHAOS)
+	$(WITH_PROGRAM) $(IN_TREE) sh -c '$(BUILD_TESTED) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TESTED)/chaos $(CHAOS)
 
 # Barque beside Kubernetes and etcd; RELEASE=1 writes docs/plots. BENCH=scale, rollout, network and more: see docs/internals/benchmarks.md.
 bench: tools-build tools-bench
-	$(IN_TREE) sh -c '$(BUILD_MEASURED) --bin bench && $(IN_CHECKOUT)' $(MEASURED)/bench $(BENCH)
+	$(WITH_PROGRAM) $(IN_TREE) sh -c '$(BUILD_MEASURED) --bin bench && $(IN_CHECKOUT)' $(TARGET)/profiling/bench $(BENCH)
 
 # The same cases on a real Kubernetes and on Barque, as root: see docs/internals/differential.md. SUITES=writes, SEEDS=1000-1499 and
 # SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test-full` uses.

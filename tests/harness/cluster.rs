@@ -165,12 +165,15 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The `barque` binary that belongs to the running program.
+    /// The `barque` binary that belongs to the running program, or the one that `BARQUE_PROGRAM` names.
     ///
     /// # Errors
     /// [`Error::System`] when there is none.
     pub fn binary_beside() -> Result<PathBuf, Error> {
-        program_beside("barque")
+        match std::env::var_os("BARQUE_PROGRAM") {
+            Some(path) => Ok(path.into()),
+            None => program_beside("barque"),
+        }
     }
 
     /// Starts what is not running, and waits until every node is Ready.
