@@ -37,7 +37,7 @@ stop_processes() {
   done
   watches=()
   hollow_nodes=
-  if [ -d "$WORK/cluster" ]; then "$PROGRAM" down --dir "$WORK/cluster" >/dev/null; fi
+  if [ -d "$WORK/cluster" ]; then "$PROGRAM" down --dir "$WORK/cluster" >"$WORK/down.log" 2>&1; fi
 }
 
 clean_up() {
@@ -62,7 +62,7 @@ install_llvm_tools() {
 start_cluster() {
   # Long election timeouts, because the instrumented program is slow.
   "$PROGRAM" up --dir "$WORK/cluster" --nodes 1 --runtime sim --detach \
-    --timers '{electionMsMin: 1000, electionMsMax: 2000}' >/dev/null
+    --timers '{electionMsMin: 1000, electionMsMax: 2000}' >"$WORK/up.log" 2>&1
   "$PROGRAM" hollow --nodes "$NODES" --no-taint --keep-nodes >>"$WORK/hollow.log" 2>&1 &
   hollow_nodes=$!
 }
@@ -106,6 +106,12 @@ manifests() { # NAME COUNT RELEASE
   done
 }
 
+# Runs a kubectl command on the manifests of the standard input. With validation, kubectl would parse the API's schemas
+# once for each object.
+send() { # COMMAND TEAM FLAG...
+  kubectl "$1" --namespace "$2" "${@:3}" --validate=false --filename -
+}
+
 create_team() { # TEAM
   kubectl create namespace "$1"
   kubectl apply --namespace "$1" --filename "$HERE/training/team.yaml"
@@ -114,15 +120,15 @@ create_team() { # TEAM
 deploy_shops() { # TEAM RELEASE
   local flags=()
   if [[ $1 == *th ]]; then flags+=(--server-side); fi
-  manifests shop "$SHOPS_PER_TEAM" "$2" | kubectl apply --namespace "$1" "${flags[@]}" --filename -
+  manifests shop "$SHOPS_PER_TEAM" "$2" | send apply "$1" "${flags[@]}"
   kubectl rollout status deployments --namespace "$1" --timeout "$PATIENCE"
   kubectl get all,events --namespace "$1" --output wide
   kubectl get pods --namespace "$1" --selector app=shop-1 --output json
 }
 
 edit_settings() { # TEAM
-  manifests setting "$SETTINGS_PER_TEAM" 1 | kubectl create --namespace "$1" --filename -
-  manifests setting $((SETTINGS_PER_TEAM / 3)) 2 | kubectl replace --namespace "$1" --filename -
+  manifests setting "$SETTINGS_PER_TEAM" 1 | send create "$1"
+  manifests setting $((SETTINGS_PER_TEAM / 3)) 2 | send replace "$1"
   manifests setting $((SETTINGS_PER_TEAM / 3)) 2 | kubectl get --namespace "$1" --output name --filename -
 }
 
