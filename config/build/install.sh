@@ -77,6 +77,6 @@ case "${1:-}" in
   up) up_tools ;;
   engine) start_engine ;;
   images) image_tools ;;
-  package) build_tools; package_tools; up_tools ;;
+  package) build_tools; package_tools ;;
   *) say "usage: install.sh build|up|engine|images|package"; exit 2 ;;
 esac

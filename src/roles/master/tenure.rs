@@ -148,7 +148,7 @@ fn start(
         crate::level::initialize(&consensus, &store).await;
         let mut scheduler = standby.progress();
         if tokio::time::timeout(SCHEDULER_HEAD_START, scheduler.wait_for(Option::is_some)).await.is_err() {
-            info!("scheduler is still reading the state, starting controllers");
+            info!("scheduler has not finished its first plan, starting controllers");
         }
         futures::future::join(timekeeping, running).await;
     });

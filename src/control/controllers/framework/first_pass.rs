@@ -27,23 +27,23 @@ pub type SchedulerProgress = watch::Receiver<Option<Revision>>;
 pub(crate) struct FirstPass {
     store: FencedStore,
     scheduler: Option<SchedulerProgress>,
-    ordinary: Line,
-    urgent: Line,
+    ordinary: TurnQueue,
+    urgent: TurnQueue,
 }
 
 /// Controllers that wait for a turn, in the order of their arrival. The value is the time until which their turns begin
 /// without waiting for the scheduler.
-type Line = Arc<Mutex<Instant>>;
+type TurnQueue = Arc<Mutex<Instant>>;
 
 /// The right to work on a first pass, until this value is dropped.
 pub(crate) struct Turn {
-    _line: OwnedMutexGuard<Instant>,
+    _lock: OwnedMutexGuard<Instant>,
 }
 
 impl FirstPass {
     pub fn new(store: FencedStore, scheduler: Option<SchedulerProgress>) -> Self {
-        let line = || Arc::new(Mutex::new(Instant::now()));
-        Self { store, scheduler, ordinary: line(), urgent: line() }
+        let queue = || Arc::new(Mutex::new(Instant::now()));
+        Self { store, scheduler, ordinary: queue(), urgent: queue() }
     }
 
     /// Waits for a turn.
@@ -57,15 +57,15 @@ impl FirstPass {
         self.turn_in(&self.urgent).await
     }
 
-    async fn turn_in(&self, line: &Line) -> Turn {
-        let mut unhindered_until = Arc::clone(line).lock_owned().await;
+    async fn turn_in(&self, queue: &TurnQueue) -> Turn {
+        let mut skip_wait_until = Arc::clone(queue).lock_owned().await;
         let began = Instant::now();
-        if began >= *unhindered_until {
+        if began >= *skip_wait_until {
             self.wait_for_scheduler().await;
             // The first pass gets as much time as it has waited, so that a busy scheduler cannot starve it.
-            *unhindered_until = Instant::now() + began.elapsed();
+            *skip_wait_until = Instant::now() + began.elapsed();
         }
-        Turn { _line: unhindered_until }
+        Turn { _lock: skip_wait_until }
     }
 
     async fn wait_for_scheduler(&self) {
@@ -94,7 +94,7 @@ impl<'a> Ticket<'a> {
         self.first_pass.is_some() && self.turn.is_none()
     }
 
-    /// Waits for a turn. A cancelled call keeps its place in the line, and so blocks the others once it is first: call
+    /// Waits for a turn. A cancelled call keeps its place in the queue, and so blocks the others once it is first: call
     /// this again soon, or call [`Ticket::withdraw`].
     pub async fn wait(&mut self) {
         let Some(first_pass) = self.first_pass else { return };
@@ -108,7 +108,7 @@ impl<'a> Ticket<'a> {
         self.turn = None;
     }
 
-    /// Ends the turn, or gives up the place in the line.
+    /// Ends the turn, or gives up the place in the queue.
     pub fn withdraw(&mut self) {
         self.waiting = None;
         self.turn = None;

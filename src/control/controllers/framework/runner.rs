@@ -89,7 +89,8 @@ pub(crate) trait Controller: Send + Sync + 'static {
         false
     }
 
-    /// Whether its first pass waits for [turns](super::first_pass). One that starts the timers of failures must not.
+    /// Whether its first pass waits for [turns](super::first_pass). One whose first pass starts the timers that
+    /// replace the pods of a dead node must not.
     fn takes_turns(&self) -> bool {
         true
     }
@@ -223,7 +224,7 @@ struct Worker<'a> {
     ticket: Ticket<'a>,
     /// Each sync ends with its CPU time.
     running: FuturesUnordered<BoxFuture<'a, ((Key, Outcome), Duration)>>,
-    /// Batches of events that were read since the running syncs last had a turn of their own.
+    /// Batches of events that were read since the running syncs were last polled.
     batches: usize,
 }
 
@@ -238,14 +239,14 @@ impl Worker<'_> {
             }
         }
         self.queue.advance(Instant::now());
-        let has_room = self.running.len() < self.controller.concurrency();
-        let wants_turn = has_room && self.queue.has_initial();
+        let has_capacity = self.running.len() < self.controller.concurrency();
+        let wants_turn = has_capacity && self.queue.has_initial();
         if !wants_turn {
             self.ticket.withdraw();
         }
         let lacks_turn = wants_turn && self.ticket.lacks_turn();
         // Without a turn, keys of the first pass get only their share between changed keys.
-        let may_start = has_room && (!lacks_turn || self.queue.has_ready());
+        let may_start = has_capacity && (!lacks_turn || self.queue.has_ready());
         let next = if may_start { self.queue.take() } else { None };
         let has_started = next.is_some();
         if let Some(key) = next {
@@ -263,7 +264,7 @@ impl Worker<'_> {
         };
         tokio::select! {
             biased;
-            // Other controllers wait until this turn is taken.
+            // Polled first: a granted turn that is not polled blocks the other controllers.
             () = self.ticket.wait(), if lacks_turn => ControlFlow::Continue(()),
             // Events before syncs: the more of them are read before a sync, the fewer syncs they cause.
             events = self.watches.next() => self.queue_events(events),
