@@ -42,7 +42,8 @@ pub async fn measure(plane: &Plane) -> Result<(usize, [(&'static str, f64); 3]),
         let deployed = began.elapsed().as_secs_f64();
         Ok((leader, [("write_s", written), ("bound_s", bound), ("deployed_s", deployed)]))
     };
-    let late = |_| Error::Aborted(format!("no pod was bound within {DEADLINE:?} after the leader was killed"));
+    let late =
+        |_| Error::Aborted(format!("the new pods were not both bound within {DEADLINE:?} after the leader was killed"));
     timeout(DEADLINE, recovery).await.map_err(late)?
 }
 

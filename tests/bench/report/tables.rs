@@ -16,7 +16,8 @@ struct Table {
     columns: &'static [(&'static str, &'static str)],
 }
 
-const FAILOVER: [(&str, &str); 2] = [("write_s", "First write, s"), ("bound_s", "First pod bound, s")];
+const FAILOVER: [(&str, &str); 3] =
+    [("write_s", "First write, s"), ("bound_s", "First pod bound, s"), ("deployed_s", "Deployment's pod bound, s")];
 const NOT_READY: (&str, &str) = ("not_ready", "NotReady");
 const ELECTIONS: (&str, &str) = ("elections", "Elections");
 const FAILED: (&str, &str) = ("failed", "Failed");
@@ -127,13 +128,7 @@ const TABLES: &[Table] = &[
         benchmark: "scale",
         case: Some("leader"),
         size: "Nodes",
-        columns: &[
-            FAILOVER[0],
-            FAILOVER[1],
-            ("deployed_s", "Then a Deployment's, s"),
-            ("restart_s", "Restart, s"),
-            NOT_READY,
-        ],
+        columns: &[FAILOVER[0], FAILOVER[1], FAILOVER[2], ("restart_s", "Restart, s"), NOT_READY],
     },
     Table {
         title: "Hollow nodes: a tenth of the nodes die",
