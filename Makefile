@@ -161,7 +161,6 @@ endif
 # `make chaos`, `test-machines` and `test-package` run the development build, which `make up` and `make test` share.
 # With RELEASE=1 they and `make bench` run the program that people install, which limits on time and memory are meant for.
 PROGRAMS := --locked --package barque --package chaos --package flawed --package bench
-BUILD_OPTIMIZED := cargo build --profile profiling $(PROGRAMS)
 ifneq ($(and $(filter command,$(origin RELEASE)),$(filter-out 0 1,$(RELEASE))),)
 $(error RELEASE=$(RELEASE) is not understood: use RELEASE=1 for the release program, or omit it)
 endif
@@ -175,15 +174,17 @@ endif
 endif
 ifeq ($(RELEASE),1)
 # Only the tools are built here. `barque` comes from its package, because Cargo alone builds it without a training.
-BUILD_TESTED := $(BUILD_OPTIMIZED)
-TESTED := $(TARGET)/profiling
-BUILD_MEASURED := $(BUILD_OPTIMIZED)
+BUILD_TESTED := cargo build --release $(PROGRAMS)
+TESTED := $(TARGET)/release
+BUILD_MEASURED := $(BUILD_TESTED)
+MEASURED := $(TESTED)
 chaos bench: tools-package
 WITH_PROGRAM = $(WITH_PACKAGES) dpkg-deb --extract "$$packages"/*.deb "$$packages" && BARQUE_PROGRAM=$$packages/usr/bin/barque
 else
 BUILD_TESTED := cargo build $(PROGRAMS) --bin barque --features barque/shared-build
 TESTED := $(TARGET)/debug
-BUILD_MEASURED := $(BUILD_OPTIMIZED) --bin barque
+BUILD_MEASURED := cargo build --profile profiling $(PROGRAMS) --bin barque
+MEASURED := $(TARGET)/profiling
 # Published figures come from the release program only.
 bench: export BARQUE_BENCH_OUT := $(BARQUE_BUILD)/plots
 # The packages of the development build are compressed quickly.
@@ -200,7 +201,7 @@ chaos: tools-build tools-test
 
 # Barque beside Kubernetes and etcd; RELEASE=1 writes docs/plots. BENCH=scale, rollout, network and more: see docs/internals/benchmarks.md.
 bench: tools-build tools-bench
-	$(WITH_PROGRAM) $(IN_TREE) sh -c '$(BUILD_MEASURED) --bin bench && $(IN_CHECKOUT)' $(TARGET)/profiling/bench $(BENCH)
+	$(WITH_PROGRAM) $(IN_TREE) sh -c '$(BUILD_MEASURED) --bin bench && $(IN_CHECKOUT)' $(MEASURED)/bench $(BENCH)
 
 # The same cases on a real Kubernetes and on Barque, as root: see docs/internals/differential.md. SUITES=writes, SEEDS=1000-1499 and
 # SCENARIOS=hooks select; RECORD=1 rewrites the answers that `make test-full` uses.
@@ -245,7 +246,7 @@ release: tools-package
 	@$(MAKE_RELEASE) '$(or $(OUT),$(BARQUE_BUILD)/release)'
 
 # Tests get packages of their own, in $$packages: another make could replace the shared ones while they run.
-WITH_FOLDER := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT &&
+WITH_FOLDER := packages=$$(mktemp -d) && trap 'rm -rf "$$packages"' EXIT && trap 'exit 130' INT TERM HUP &&
 ifeq ($(RELEASE),1)
 test-package test-machines: tools-package
 WITH_PACKAGES := $(WITH_FOLDER) $(MAKE_RELEASE) --packages-for host "$$packages" &&

@@ -53,10 +53,13 @@ if [ "$PROFILE" = crates ]; then
   exec cargo tree --locked --target "$TARGET" "${PACKAGES[@]}" --edges normal,no-proc-macro --prefix depth --format ' {p}' >"$OUT"
 fi
 
+TARGET_DIR=$BUILD/target
+# Builds with different flags would replace each other's compiled crates.
+if [ "$PROFILE" = instrumented ]; then TARGET_DIR+=/instrumented; fi
 case "$PROFILE" in
-  dev) CARGO_PROFILE=dev BUILT=$BUILD/target/$TARGET/debug/$PROGRAM ;;
-  # Counts belong to the names of functions, which contain a hash of the target and of Cargo's profile.
-  release | instrumented) CARGO_PROFILE=release BUILT=$BUILD/target/$TARGET/release/$PROGRAM ;;
+  dev) CARGO_PROFILE=dev BUILT=$TARGET_DIR/$TARGET/debug/$PROGRAM ;;
+  # A training is keyed by symbol names, which contain a hash of the target and of Cargo's profile.
+  release | instrumented) CARGO_PROFILE=release BUILT=$TARGET_DIR/$TARGET/release/$PROGRAM ;;
   *) usage ;;
 esac
 if [ "$SYSTEM" = windows ]; then BUILT+=.exe; fi
@@ -88,7 +91,7 @@ use_rust "$TARGET"
 . "$CHECKOUT/config/build/toolchains/$SYSTEM.sh"
 use_toolchain "$TARGET"
 hide_build_paths
-# The compiler reads a copy at a fixed path, because Cargo keeps another set of compiled crates for each set of flags.
+# The compiler reads a copy at a fixed path, because another path in the flags would recompile every crate.
 TRAINING_COPY=$BUILD/training.profdata
 if [ "$PROFILE" = instrumented ]; then add_rust_flags -Cprofile-generate; fi
 if [ -n "$TRAINING" ]; then add_rust_flags "-Cprofile-use=$TRAINING_COPY"; fi
@@ -102,7 +105,7 @@ trap 'rm -f "$DRAFT"' EXIT
 UNDER_LOCK='[ -z "$TRAINING" ] || rsync --checksum "$TRAINING" "$TRAINING_COPY"; "$@"; cp "$BUILT" "$DRAFT"'
 export BUILT DRAFT TRAINING TRAINING_COPY
 "$CHECKOUT/config/build/in_build_tree.sh" sh -ec "$UNDER_LOCK" sh \
-  cargo build --locked --profile "$CARGO_PROFILE" --target "$TARGET" "${PACKAGES[@]}" --bin "$PROGRAM"
+  cargo build --locked --profile "$CARGO_PROFILE" --target "$TARGET" --target-dir "$TARGET_DIR" "${PACKAGES[@]}" --bin "$PROGRAM"
 
 if [ "$SYSTEM" = linux ]; then
   if [[ $TARGET == aarch64-* ]]; then "$CHECKOUT/config/build/check_armv8.sh" "$LINUX_TOOLS-objdump" "$DRAFT"; fi

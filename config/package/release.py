@@ -33,6 +33,18 @@ def host_architecture() -> str:
     return architecture
 
 
+def run_to_its_end(command: list[Path]) -> None:
+    """Runs a script that cleans up after Ctrl-C, which `subprocess.run` would interrupt by killing it."""
+    process = subprocess.Popen(command)
+    try:
+        status = process.wait()
+    except KeyboardInterrupt:
+        process.wait()
+        raise
+    if status != 0:
+        raise subprocess.CalledProcessError(status, command)
+
+
 class Release:
     """The steps of a release. Each method that takes a `folder` writes its files there."""
 
@@ -42,12 +54,14 @@ class Release:
         self.trainings = trainings
         self.scripts = sources.directory / "config"
 
-    def compile(self, program: Program, profile: str, training: Path | None, folder: Path) -> None:
-        commit = {"BARQUE_COMMIT": self.sources.commit} if self.sources.commit else {}
-        command = [str(self.scripts / "build/cross.sh"), program.platform, profile, str(folder / program.file_name)]
-        if training:
-            command.append(str(training))
-        subprocess.run(command, check=True, env=os.environ | commit)
+    def compile(self, arguments: list[str], commit: str | None) -> None:
+        settings = {"BARQUE_COMMIT": commit} if commit else {}
+        subprocess.run([str(self.scripts / "build/cross.sh"), *arguments], check=True, env=os.environ | settings)
+
+    def build_instrumented(self, program: Program, folder: Path) -> None:
+        subprocess.run([self.scripts / "package/train.sh", "--install-tools"], check=True)
+        # Without the real commit, so that a commit which changes no code keeps its training.
+        self.compile([program.platform, "instrumented", str(folder / program.file_name)], commit="training")
 
     def train(self, instrumented: Path, folder: Path) -> None:
         """Reuses the last training if program and load are the same, because a new one recompiles every crate."""
@@ -59,7 +73,7 @@ class Release:
         if kept.exists():
             shutil.copyfile(kept, folder / TRAINING)
             return
-        subprocess.run([script, instrumented, folder / TRAINING], check=True)
+        run_to_its_end([script, instrumented, folder / TRAINING])
         shutil.rmtree(self.trainings, ignore_errors=True)
         self.trainings.mkdir()
         os.replace(shutil.copyfile(folder / TRAINING, self.trainings / "draft"), kept)
@@ -72,8 +86,11 @@ class Release:
         return self.profile == "release" and program.system == "linux" and program.architecture == host_architecture()
 
     def build(self, program: Program, profile: str, training: Path | None, folder: Path) -> None:
-        self.compile(program, profile, training, folder)
         file = folder / program.file_name
+        arguments = [program.platform, profile, str(file)]
+        if training:
+            arguments.append(str(training))
+        self.compile(arguments, self.sources.commit)
         check_paths(program, file.read_bytes(), build_paths())
         if program.system == "linux":
             subprocess.run([self.scripts / "package/check_portable.sh", file], check=True)
@@ -137,7 +154,7 @@ def run_steps(release: Release, programs: list[Program], directory: Path) -> lis
 
     training = None
     if needs_training:
-        instrumented = steps.run("build-instrumented", partial(release.compile, host, "instrumented", None))
+        instrumented = steps.run("build-instrumented", partial(release.build_instrumented, host))
         training = steps.run("train", partial(release.train, instrumented / host.file_name)) / TRAINING
 
     files = []

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs an instrumented program under load, and writes the profile that guides the optimization of the release program.
 #   train.sh PROGRAM FILE
+#   train.sh --install-tools   only installs what a training needs
 #
 # The load is a local cluster with simulated containers, in which kubectl deploys, updates and deletes the applications of
 # training/. It differs from the loads of the benchmarks on purpose: their gains should hold for other users too.
@@ -10,6 +11,15 @@ HERE=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=config/build/install_functions.sh
 . "$HERE/../build/install_functions.sh"
 
+PATH=$PATH:${BARQUE_BIN:-$HOME/.cache/barque/bin}
+command -v kubectl >/dev/null || "$HERE/../build/install.sh" up
+command -v kubectl >/dev/null || { say "the training of the release program needs kubectl: install it, then repeat"; exit 1; }
+# The profile's format depends on the compiler's version of LLVM.
+LLVM_VERSION=$(rustc -vV | sed -n 's/^LLVM version: //p')
+LLVM_TOOLS=$BARQUE_TOOLCHAINS/llvm-tools-$LLVM_VERSION
+conda_environment "$LLVM_TOOLS" "llvm-tools=${LLVM_VERSION%.*}"
+if [ "${1:-}" = --install-tools ]; then exit 0; fi
+
 [ $# -eq 2 ] || { say "usage: train.sh PROGRAM FILE"; exit 2; }
 PROGRAM=$(realpath "$1")
 OUT=$2
@@ -18,25 +28,23 @@ NODES=40
 TEAMS=(north south east west)
 SHOPS_PER_TEAM=6
 SETTINGS_PER_TEAM=1500
-PATIENCE=10m
+TIMEOUT=10m
 
 WORK=$(mktemp -d)
 export KUBECONFIG=$WORK/cluster/kubeconfig KUBECACHEDIR=$WORK/cache
 # Each process adds its counts to this file when it exits. A killed process adds nothing.
 export LLVM_PROFILE_FILE=$WORK/counts/%m.profraw
-PATH=$PATH:${BARQUE_BIN:-$HOME/.cache/barque/bin}
 
-hollow_nodes=
-watches=()
+# The hollow nodes and the watches.
+background=()
 
 stop_processes() {
   local pid
-  for pid in "${watches[@]}" $hollow_nodes; do
+  for pid in "${background[@]}"; do
     kill "$pid" 2>/dev/null || true
     wait "$pid" || true
   done
-  watches=()
-  hollow_nodes=
+  background=()
   if [ -d "$WORK/cluster" ]; then "$PROGRAM" down --dir "$WORK/cluster" >"$WORK/down.log" 2>&1; fi
 }
 
@@ -50,13 +58,18 @@ clean_up() {
   fi
 }
 trap clean_up EXIT
+trap 'exit 130' INT TERM HUP
 
-# The profile's format belongs to the compiler's version of LLVM.
-install_llvm_tools() {
-  local version
-  version=$(rustc -vV | sed -n 's/^LLVM version: //p')
-  LLVM_TOOLS=$BARQUE_TOOLCHAINS/llvm-tools-$version
-  conda_environment "$LLVM_TOOLS" "llvm-tools=${version%.*}"
+# Fails if a part of the load has failed, so that its code would be missing from the profile.
+stop_cluster() {
+  local pid
+  for pid in "${background[@]}"; do
+    if ! kill -0 "$pid" 2>/dev/null && ! wait "$pid"; then
+      say "a watch or the hollow nodes failed: see watches.log and hollow.log"
+      exit 1
+    fi
+  done
+  stop_processes
 }
 
 start_cluster() {
@@ -64,7 +77,8 @@ start_cluster() {
   "$PROGRAM" up --dir "$WORK/cluster" --nodes 1 --runtime sim --detach \
     --timers '{electionMsMin: 1000, electionMsMax: 2000}' >"$WORK/up.log" 2>&1
   "$PROGRAM" hollow --nodes "$NODES" --no-taint --keep-nodes >>"$WORK/hollow.log" 2>&1 &
-  hollow_nodes=$!
+  background+=($!)
+  start_watches
 }
 
 # Watches like those of operators, and of the routers that simulated nodes lack.
@@ -77,23 +91,25 @@ start_watches() {
     'api/v1/nodes?watch=1&barqueCompact=1' \
     'apis/discovery.k8s.io/v1/endpointslices?watch=1&barqueCompact=1'; do
     for _ in 1 2 3; do
-      kubectl get --raw "/$path" >/dev/null 2>&1 &
-      watches+=($!)
+      kubectl get --raw "/$path" >/dev/null 2>>"$WORK/watches.log" &
+      background+=($!)
     done
   done
 }
 
-# Runs a function for all teams at once, and fails if one of the calls does.
+# Runs a function for all teams at once, and fails after all calls have ended if one has failed.
 for_each_team() { # FUNCTION ARGUMENT...
   local team pid
   local calls=()
+  local status=0
   for team in "${TEAMS[@]}"; do
     "$1" "$team" "${@:2}" >/dev/null &
     calls+=($!)
   done
   for pid in "${calls[@]}"; do
-    wait "$pid"
+    wait "$pid" || status=$?
   done
+  return "$status"
 }
 
 # Prints a manifest of training/ several times, each with its own number.
@@ -119,9 +135,10 @@ create_team() { # TEAM
 
 deploy_shops() { # TEAM RELEASE
   local flags=()
-  if [[ $1 == *th ]]; then flags+=(--server-side); fi
+  # Half of the teams use server-side apply.
+  if [[ $1 == north || $1 == south ]]; then flags+=(--server-side); fi
   manifests shop "$SHOPS_PER_TEAM" "$2" | send apply "$1" "${flags[@]}"
-  kubectl rollout status deployments --namespace "$1" --timeout "$PATIENCE"
+  kubectl rollout status deployments --namespace "$1" --timeout "$TIMEOUT"
   kubectl get all,events --namespace "$1" --output wide
   kubectl get pods --namespace "$1" --selector app=shop-1 --output json
 }
@@ -133,13 +150,11 @@ edit_settings() { # TEAM
 }
 
 delete_team() { # TEAM
-  kubectl delete namespace "$1" --timeout "$PATIENCE"
+  kubectl delete namespace "$1" --timeout "$TIMEOUT"
 }
 
-install_llvm_tools
 say "training: starting a cluster"
 start_cluster
-start_watches
 for_each_team create_team
 for release in 1 2 3; do
   say "training: release $release of the applications"
@@ -148,11 +163,11 @@ done
 say "training: writing and reading small objects"
 for_each_team edit_settings
 say "training: restarting the cluster"
-stop_processes
+stop_cluster
 start_cluster
 for_each_team deploy_shops 4
 say "training: deleting the applications"
 for_each_team delete_team
-stop_processes
+stop_cluster
 # A sparse profile omits the functions that never ran, such as those of backups. They would otherwise be optimized for size.
 "$LLVM_TOOLS/bin/llvm-profdata" merge --sparse --output "$OUT" "$WORK"/counts/*.profraw

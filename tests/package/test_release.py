@@ -23,7 +23,9 @@ eval "$HOOK"
 echo "$BARQUE_COMMIT" >>"$3"
 """
 TRAIN = """#!/bin/sh -e
+[ "$1" != --install-tools ] || exit 0
 echo training >>"$LOG.trained"
+eval "$TRAINING_HOOK"
 echo "counts of $(head -n 1 "$1")" >"$2"
 """
 PACKAGE = """#!/bin/sh
@@ -70,10 +72,11 @@ class Release(unittest.TestCase):
         self.git("commit", "--all", "--allow-empty", "--message=change")
         return self.git("rev-parse", "--short=12", "HEAD")
 
-    def release(self, *options: str, hook: str = "") -> subprocess.CompletedProcess[str]:
+    def release(self, *options: str, hook: str = "", training_hook: str = "") -> subprocess.CompletedProcess[str]:
         (self.folder / "log").write_text("")
         (self.folder / "log.trained").write_text("")
         settings = {"BARQUE_BUILD": str(self.folder / "build"), "LOG": str(self.folder / "log"), "HOOK": hook}
+        settings["TRAINING_HOOK"] = training_hook
         command = [sys.executable, "-B", str(self.checkout / "config/package/release.py"), *options, str(self.out)]
         return subprocess.run(command, env=os.environ | settings, check=False, capture_output=True, text=True)
 
@@ -140,6 +143,8 @@ class Release(unittest.TestCase):
         self.built()
         (self.checkout / "docs").mkdir()
         (self.checkout / "docs/notes.md").touch()
+        self.git("add", ".")
+        self.commit()
         self.built()
         self.assertEqual(self.trained()[0], f"linux-{OWN} by counts of one")
         (self.checkout / "config/package/training/shop.yaml").write_text("another load")
@@ -152,10 +157,14 @@ class Release(unittest.TestCase):
             self.assertEqual(self.trained(), [], options)
 
     def test_failed_training_ends_the_release(self) -> None:
-        (self.checkout / "config/package/train.sh").write_text("#!/bin/sh\nexit 1\n")
-        result = self.release()
+        result = self.release(training_hook="exit 1")
         self.assertEqual((result.returncode, list(self.out.iterdir())), (1, []))
         self.assertIn("train.sh failed", result.stderr)
+
+    def test_interrupted_training_may_take_its_time_to_clean_up(self) -> None:
+        # The pause stands for stopping the cluster. Python kills a child after a quarter of a second.
+        result = self.release(training_hook='kill -INT "$PPID"; sleep 1; echo stopped >>"$LOG.trained"; exit 130')
+        self.assertEqual((result.returncode, self.trained()), (130, ["training", "stopped"]))
 
     def test_single_package_is_not_mixed_into_a_release(self) -> None:
         self.built()
