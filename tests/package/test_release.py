@@ -142,7 +142,7 @@ class Release(unittest.TestCase):
     def test_training_is_repeated_for_another_load_but_not_for_another_manual(self) -> None:
         self.built()
         (self.checkout / "docs").mkdir()
-        (self.checkout / "docs/notes.md").touch()
+        (self.checkout / "docs/notes.txt").touch()
         self.git("add", ".")
         self.commit()
         self.built()
