@@ -83,6 +83,16 @@ hide_build_paths() {
   export "$variable=$flags"
 }
 
+# Prints a linker script that puts all functions which ran in the training side by side. The kernel maps a program in blocks
+# of 64 KiB or more, so scattered among unused code they would keep half of the program resident.
+function_order() {
+  # With all patterns in one statement, the functions of each crate stay together.
+  echo '.text : { *('
+  # A private function's name follows its crate and a semicolon. Link-time optimization may add a suffix.
+  "$LLVM_PROFDATA" show --covered "$TRAINING" | sed 's/.*;//; s/.*/.text.&*/' | sort --unique
+  echo ') }'
+}
+
 # Settings for this machine, such as -Ctarget-cpu=native, must not reach a program for other machines.
 unset CARGO_ENCODED_RUSTFLAGS RUSTFLAGS CFLAGS CXXFLAGS "${!CARGO_PROFILE_RELEASE_@}"
 
@@ -91,19 +101,31 @@ use_rust "$TARGET"
 . "$CHECKOUT/config/build/toolchains/$SYSTEM.sh"
 use_toolchain "$TARGET"
 hide_build_paths
-# The compiler reads a copy at a fixed path, because another path in the flags would recompile every crate.
-TRAINING_COPY=$BUILD/training.profdata
 if [ "$PROFILE" = instrumented ]; then add_rust_flags -Cprofile-generate; fi
-if [ -n "$TRAINING" ]; then add_rust_flags "-Cprofile-use=$TRAINING_COPY"; fi
 if [ "$PROGRAM" = barque ]; then "$CHECKOUT/config/build/rocksdb.sh" build "$LINUX_TOOLS"; fi
 
 mkdir -p "$(dirname "$OUT")"
 DRAFT=$OUT.part
-trap 'rm -f "$DRAFT"' EXIT
+ORDER=$OUT.order
+trap 'rm -f "$DRAFT" "$ORDER"' EXIT
+# The compiler reads copies at fixed paths, because another path in the flags would recompile every crate.
+TRAINING_COPY=$BUILD/training.profdata
+ORDER_COPY=$BUILD/function-order.ld
+if [ -n "$TRAINING" ]; then
+  use_llvm_profdata
+  function_order >"$ORDER"
+  add_rust_flags "-Cprofile-use=$TRAINING_COPY" "-Clink-arg=-Wl,--section-ordering-file=$ORDER_COPY"
+fi
 # The copies are made under the lock of the build tree, so that no other checkout replaces a file in between.
 # shellcheck disable=SC2016 # the inner shell expands them
-UNDER_LOCK='[ -z "$TRAINING" ] || rsync --checksum "$TRAINING" "$TRAINING_COPY"; "$@"; cp "$BUILT" "$DRAFT"'
-export BUILT DRAFT TRAINING TRAINING_COPY
+UNDER_LOCK='
+  if [ -n "$TRAINING" ]; then
+    rsync --checksum "$TRAINING" "$TRAINING_COPY"
+    cp "$ORDER" "$ORDER_COPY"
+  fi
+  "$@"
+  cp "$BUILT" "$DRAFT"'
+export BUILT DRAFT ORDER ORDER_COPY TRAINING TRAINING_COPY
 "$CHECKOUT/config/build/in_build_tree.sh" sh -ec "$UNDER_LOCK" sh \
   cargo build --locked --profile "$CARGO_PROFILE" --target "$TARGET" --target-dir "$TARGET_DIR" "${PACKAGES[@]}" --bin "$PROGRAM"
 

@@ -10,14 +10,13 @@ set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=config/build/install_functions.sh
 . "$HERE/../build/install_functions.sh"
+# shellcheck source=config/build/toolchains/rust.sh
+. "$HERE/../build/toolchains/rust.sh"
 
 PATH=$PATH:${BARQUE_BIN:-$HOME/.cache/barque/bin}
 command -v kubectl >/dev/null || "$HERE/../build/install.sh" up
 command -v kubectl >/dev/null || { say "the training of the release program needs kubectl: install it, then repeat"; exit 1; }
-# The profile's format depends on the compiler's version of LLVM.
-LLVM_VERSION=$(rustc -vV | sed -n 's/^LLVM version: //p')
-LLVM_TOOLS=$BARQUE_TOOLCHAINS/llvm-tools-$LLVM_VERSION
-conda_environment "$LLVM_TOOLS" "llvm-tools=${LLVM_VERSION%.*}"
+use_llvm_profdata
 if [ "${1:-}" = --install-tools ]; then exit 0; fi
 
 [ $# -eq 2 ] || { say "usage: train.sh PROGRAM FILE"; exit 2; }
@@ -170,4 +169,4 @@ say "training: deleting the applications"
 for_each_team delete_team
 stop_cluster
 # A sparse profile omits the functions that never ran, such as those of backups. They would otherwise be optimized for size.
-"$LLVM_TOOLS/bin/llvm-profdata" merge --sparse --output "$OUT" "$WORK"/counts/*.profraw
+"$LLVM_PROFDATA" merge --sparse --output "$OUT" "$WORK"/counts/*.profraw

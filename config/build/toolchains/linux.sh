@@ -10,7 +10,9 @@ install_linux_toolchain() { # x86_64|aarch64
   local platform=linux-${1/x86_64/64}
   local specs
   LINUX_TOOLCHAIN=$BARQUE_TOOLCHAINS/gcc-$GCC_VERSION-glibc-$GLIBC_VERSION-$1
-  conda_environment "$LINUX_TOOLCHAIN" "gxx_impl_$platform=$GCC_VERSION" "sysroot_$platform=$GLIBC_VERSION"
+  # The linker has `--section-ordering-file` since 2.44.
+  conda_environment "$LINUX_TOOLCHAIN" "gxx_impl_$platform=$GCC_VERSION" "sysroot_$platform=$GLIBC_VERSION" \
+    "binutils_impl_$platform>=2.44"
   # This GCC gives every program an RPATH into its own directory.
   for specs in "$LINUX_TOOLCHAIN"/lib/gcc/*/*/specs; do
     if grep -qs -e -rpath "$specs"; then sed -i 's/%{!static:-rpath [^}]*}//' "$specs"; fi

@@ -10,6 +10,14 @@ add_rust_flags() { # FLAG...
   export CARGO_ENCODED_RUSTFLAGS
 }
 
+# Sets LLVM_PROFDATA to the program that reads and writes profiles. Their format depends on the compiler's version of LLVM.
+use_llvm_profdata() {
+  local version
+  version=$(rustc -vV | sed -n 's/^LLVM version: //p')
+  conda_environment "$BARQUE_TOOLCHAINS/llvm-tools-$version" "llvm-tools=${version%.*}"
+  export LLVM_PROFDATA=$BARQUE_TOOLCHAINS/llvm-tools-$version/bin/llvm-profdata
+}
+
 # Provides the standard library of a target: from rustup, or else compiled from its sources.
 use_rust() { # RUST_TARGET
   local version sysroot
