@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use base::{Backoff, percent};
+use base::Backoff;
 use bytes::Bytes;
 use egress::{Protocol, Target};
 use futures::future::BoxFuture;
@@ -18,7 +18,6 @@ use http::response::Parts;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use identity::Epoch;
 use rustls::ClientConfig;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -26,8 +25,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::call::{Call, PatchKind, Response};
 use crate::connection::{Connection, Pings, Purpose, SendFailure, explain};
-use crate::limits::{ANSWER_BYTES_MAX, CALL_DEADLINE, CONNECT_DEADLINE, PAGE_OBJECTS, ROUND_PAUSE, THROTTLED_MAX};
-use crate::newest_epoch::epoch_of;
+use crate::limits::{ANSWER_BYTES_MAX, CALL_DEADLINE, CONNECT_DEADLINE, ROUND_PAUSE, THROTTLED_MAX};
 use crate::streamed::{self, Streamed};
 use crate::watch::{Watch, watch_path};
 use crate::{Address, Endpoints, Error, NewestEpoch, Proxies, Token};
@@ -294,49 +292,6 @@ impl Client {
     /// [`Error::Api`] when the cluster refuses; otherwise as [`request`](Self::request).
     pub async fn get(&self, path: &str) -> Result<Value, Error> {
         self.json(Call::get(path)).await
-    }
-
-    /// Reads a whole list, page by page, all of one revision.
-    ///
-    /// # Errors
-    /// As [`get`](Self::get); 410 when the revision of the first page is gone before the last.
-    pub async fn list(&self, path: &str) -> Result<Value, Error> {
-        Ok(self.list_with_origin(path).await?.0)
-    }
-
-    /// As [`list`](Self::list), with the master that gave the last page, and its epoch.
-    pub(crate) async fn list_with_origin(&self, path: &str) -> Result<(Value, Address, Epoch), Error> {
-        let separator = if path.contains('?') { '&' } else { '?' };
-        let mut list: Option<Value> = None;
-        let mut position = String::new();
-        loop {
-            let more =
-                if position.is_empty() { String::new() } else { format!("&continue={}", percent::encode(&position)) };
-            let call = Call::get(format!("{path}{separator}limit={PAGE_OBJECTS}{more}"));
-            let what = call.what();
-            let response = self.request(call).await?;
-            let mut page = response.json(&what)?;
-            let next = page.pointer("/metadata/continue").and_then(Value::as_str).unwrap_or_default().to_owned();
-            let unusable = || Error::Answer { what: format!("GET {path}"), reason: "it is not a list".to_owned() };
-            match &mut list {
-                None => list = Some(page),
-                Some(list) => {
-                    let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-                        return Err(unusable());
-                    };
-                    list.get_mut("items").and_then(Value::as_array_mut).ok_or_else(unusable)?.extend(items);
-                }
-            }
-            if next.is_empty() || next == position {
-                let mut list = list.ok_or_else(unusable)?;
-                if let Some(metadata) = list.get_mut("metadata").and_then(Value::as_object_mut) {
-                    metadata.remove("continue");
-                    metadata.remove("remainingItemCount");
-                }
-                return Ok((list, response.master, epoch_of(&response.headers)));
-            }
-            position = next;
-        }
     }
 
     /// Creates an object by POST on its collection.

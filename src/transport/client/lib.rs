@@ -15,6 +15,7 @@ mod invitation;
 mod join;
 pub mod kubeconfig;
 mod limits;
+mod list;
 mod metrics;
 mod newest_epoch;
 mod proxies;

@@ -6,7 +6,6 @@
 //! ([`Reflector::last_contact`]).
 
 use crate::client::Client;
-use crate::watch::revision_of;
 use crate::{Error, EventKind, RevisionFloor, Rollback, WatchEvent};
 use base::shutdown::TriggerOnDrop;
 use base::{Backoff, Stopping};
@@ -271,24 +270,19 @@ where
         let floor = &self.source.floor;
         // Read before the request: other reflectors may see newer revisions while it is under way.
         let seen = floor.seen();
-        let (mut list, master, epoch) = self.client.list_with_origin(&self.source.path).await?;
-        let unusable =
-            |reason: &str| Error::Answer { what: format!("GET {}", self.source.path), reason: reason.to_owned() };
-        let revision = revision_of(&list).ok_or_else(|| unusable("the list has no numeric resourceVersion"))?;
+        let pages = self.client.pages(&self.source.path).await?;
+        let revision = pages.revision()?;
         if revision < seen.revision {
             let separator = if self.source.path.contains('?') { '&' } else { '?' };
             let path = format!("{}{separator}limit=1", self.source.path);
-            floor.behind(&self.client, generation, &path, &master, (revision, seen.revision)).await?;
+            floor.behind(&self.client, generation, &path, pages.master(), (revision, seen.revision)).await?;
             return Ok(Phase::Listing);
         }
         floor.verify(&self.client).await?;
-        let Some(Value::Array(items)) = list.get_mut("items").map(Value::take) else {
-            return Err(unusable("it is not a list"));
-        };
         let before = self.cache.read().objects.clone();
         let mut objects = Objects::new();
-        for item in items {
-            let Some(key) = key_of(&item) else { return Err(unusable("an object has no name")) };
+        pages.for_each(|item| {
+            let key = key_of(&item).ok_or_else(|| pages.unusable("an object has no name"))?;
             match (self.decode)(item, None) {
                 Ok(object) => {
                     objects.insert(key, Arc::new(object));
@@ -300,13 +294,14 @@ where
                     }
                 }
             }
-        }
+            Ok(())
+        })?;
         if !floor.raise(generation, revision) {
             return Ok(Phase::Listing);
         }
         self.cache.change(|state| {
             state.revision = revision;
-            state.epoch = epoch;
+            state.epoch = pages.epoch();
             state.rollback = seen.rollback;
             state.synced = true;
             state.objects = Arc::new(objects);
