@@ -39,6 +39,8 @@ const RANGES: Ranges = Ranges { pods: "10.32.0.0/11", services: "10.31.0.0/16" }
 const CATCH_UP: Duration = Duration::from_secs(300);
 /// More Services at once would keep the cores too busy for the nodes' heartbeats.
 const SERVICES_AT_ONCE: usize = 50;
+/// The cluster is steady once it makes fewer writes than this in a second.
+const STEADY_WRITES: u64 = 20;
 
 type Metrics = Vec<(String, f64)>;
 
@@ -63,7 +65,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     steady_seconds: u64,
     /// Pods of the real agent, which needs Docker and root
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..=110))]
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=110))]
     agent_pods: u16,
     /// Run without the real agent
     #[arg(long, conflicts_with = "agent_pods")]
@@ -132,7 +134,7 @@ struct Meters {
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts the nodes and the applications, and waits until every node has all endpoints.
+    /// Starts the nodes and the applications, and waits until every node has all endpoints and the cluster is steady.
     async fn fill(plane: &'a mut Plane, workload: &'a Workload, arguments: &Arguments) -> Result<Self, Error> {
         let admin = plane.masters()?.admin().clone();
         let plane = &*plane;
@@ -154,7 +156,26 @@ impl<'a> Cluster<'a> {
             cluster.agent = Some(Box::pin(RealAgent::start(plane, &admin, pods)).await?);
             cluster.ready_pods.wait_for(workload.pods() + pods, || cluster.check()).await?;
         }
+        cluster.wait_until_steady().await?;
         Ok(cluster)
+    }
+
+    /// Waits for the writes that follow the start of the pods, such as the Events that the agents have queued.
+    async fn wait_until_steady(&self) -> Result<(), Error> {
+        let is_steady = async || {
+            let before = self.revision().await?;
+            sleep(Duration::from_secs(1)).await;
+            let writes = self.revision().await?.saturating_sub(before);
+            Ok((writes < STEADY_WRITES || self.check().is_err()).then_some(()))
+        };
+        wait_paced("a steady cluster", CATCH_UP, is_steady).await?;
+        self.check()
+    }
+
+    async fn revision(&self) -> Result<u64, Error> {
+        let list = self.plane.api(0).get("/api/v1/namespaces?limit=1").await?;
+        let version = list["metadata"]["resourceVersion"].as_str().and_then(|version| version.parse().ok());
+        version.ok_or_else(|| Error::Answer("the list of namespaces has no resourceVersion".to_owned()))
     }
 
     fn check(&self) -> Result<(), Error> {
