@@ -12,7 +12,7 @@ use chaos::campaign::{self, Plan};
 use chaos::check::Verdict;
 use chaos::fleet::Program;
 use clap::{Parser, Subcommand};
-use harness::{Cluster, Error, Shape, world};
+use harness::{Cluster, Error, Shape, interruption, world};
 
 use scenario::lease::Lease;
 use scenario::network::Network;
@@ -236,18 +236,20 @@ fn main() -> ExitCode {
                 | What::Overload(_)
         )
     );
-    let outcome = network(cli.what.as_ref()).and_then(|held| {
+    let outcome = interruption::listen().and_then(|()| network(cli.what.as_ref())).and_then(|held| {
         // The machine's engine is out of reach from a world of its own: what needs it comes before.
         if !held || matches!(cli.what, Some(What::Network(_) | What::Lease(_))) {
             return Ok(held);
         }
+        interruption::check()?;
         if apart {
             world::enter()?;
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build();
-        runtime.map_err(Error::system("start the runtime"))?.block_on(run(cli.what))
+        runtime.map_err(Error::system("start the runtime"))?.block_on(interruption::cancelling(Box::pin(run(cli.what))))
     });
-    match outcome {
+    // A scenario may have taken the interruption for a broken invariant.
+    match interruption::check().and(outcome) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => {
             eprintln!("chaos: an invariant was broken; see above");
@@ -409,6 +411,7 @@ async fn measure(what: &What, how: &Measured) -> Result<bool, Error> {
 
 /// Keeps the logs of a cluster that did not do well: what the processes said is worth more than the error alone.
 fn kept(cluster: &Cluster, outcome: Result<bool, Error>) -> Result<bool, Error> {
+    interruption::check()?;
     if !matches!(outcome, Ok(true)) {
         eprintln!("The logs are kept in {}.", cluster.keep_logs()?.display());
     }

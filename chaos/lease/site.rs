@@ -10,7 +10,7 @@ use client::{Call, Client};
 use futures::future::try_join_all;
 use harness::fixture::{self, Access, Admin, Founding, Join, MasterConfig, Process, QUESTION, write_config};
 use harness::hosts::{Bridge, command, ip, namespace};
-use harness::{Error, Timers};
+use harness::{Error, Timers, interruption};
 use serde_json::{Value, json};
 use testkit::Wait;
 
@@ -95,8 +95,9 @@ impl Site {
         // Threads and commands inherit the namespace.
         harness::network::inside(&namespace(&place(None)), || {
             harness::block_on(async move || {
-                let mut site = Box::pin(Self::start(barque, folder, cleanup, masters, times)).await?;
-                let (result, is_fine) = work(&site).await?;
+                let starting = Box::pin(Self::start(barque, folder, cleanup, masters, times));
+                let mut site = interruption::cancelling(starting).await?;
+                let (result, is_fine) = interruption::cancelling(work(&site)).await?;
                 site.cleanup.keep_logs = !is_fine;
                 Ok(result)
             })

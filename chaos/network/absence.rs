@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use harness::Error;
 use harness::network::machines::{MACHINES, Role};
+use harness::{Error, interruption};
 
 use super::site::{CALM, NAMESPACE, Site, home, names};
 use super::steady::{Steady, Tally};
@@ -42,6 +42,7 @@ pub fn absence(barque: &Path, lasting: Duration) -> Result<bool, Error> {
     let (began, mut deaths) = (Instant::now(), 0);
     std::thread::sleep(CALM);
     for machine in (1..=MACHINES).cycle() {
+        interruption::check()?;
         let died = Instant::now();
         site.machines.kill(machine, Role::Node)?;
         std::thread::sleep(RESTART);

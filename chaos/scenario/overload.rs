@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use harness::figures::{Samples, table};
 use harness::fixture::Access;
-use harness::{Cluster, Error, Timers};
+use harness::{Cluster, Error, Timers, interruption};
 
 use self::bystander::Writes;
 use self::loads::Load;
@@ -121,9 +121,12 @@ async fn measure(site: &mut Site, load: Load, duration: Duration) -> Result<Outc
     // The bystander has a runtime of its own, so that its latencies include no waiting behind the viewer's tasks.
     let bystanding = tokio::task::spawn_blocking(move || {
         harness::block_on(async || {
-            let writing = bystander::write_until(&bystander, end);
-            let (writes, replacements) = tokio::join!(writing, bystander::replace_pods_until(&bystander, end));
-            Ok((writes, replacements?))
+            let observing = async {
+                let writing = bystander::write_until(&bystander, end);
+                let (writes, replacements) = tokio::join!(writing, bystander::replace_pods_until(&bystander, end));
+                Ok((writes, replacements?))
+            };
+            interruption::cancelling(Box::pin(observing)).await
         })
     });
     let survived = show_progress(site, end).await;

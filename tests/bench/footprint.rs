@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::{Call, Client};
 use harness::figures::table;
-use harness::{Cluster, Error, Shape};
+use harness::{Cluster, Error, Shape, interruption};
 use tokio::time::{Instant, interval, sleep};
 
 use crate::{rollout, usage};
@@ -36,7 +36,8 @@ pub fn measure(arguments: &Arguments) -> Result<(), Error> {
     let program = arguments.program.clone().map_or_else(Cluster::binary_beside, Ok)?;
     let cluster = Cluster::start(&program, Shape { masters: 1, nodes: 1, runtime: "docker" })?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(Error::system("start the runtime"))?.block_on(Box::pin(observe(&cluster, arguments)))
+    let runtime = runtime.map_err(Error::system("start the runtime"))?;
+    runtime.block_on(interruption::cancelling(Box::pin(observe(&cluster, arguments))))
 }
 
 async fn observe(cluster: &Cluster, arguments: &Arguments) -> Result<(), Error> {

@@ -39,9 +39,8 @@ use std::ffi::OsStr;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use harness::Error;
+use harness::{Error, interruption};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::failed;
 use crate::options::Options;
@@ -127,7 +126,10 @@ struct With<A: Args> {
 }
 
 fn main() -> ExitCode {
-    match dispatch(&Cli::parse()) {
+    let cli = Cli::parse();
+    let outcome = interruption::listen().and_then(|()| dispatch(&cli));
+    // A signal in a benchmark's last step must not end in success.
+    match interruption::check().and(outcome) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error}");
@@ -193,15 +195,10 @@ fn run(options: &Options, benchmark: impl AsyncFnOnce(&mut Results) -> Result<()
     let mut results = Results::open(&options.out, options.append)?;
     // One thread is the cheapest way to generate the load: no response or event has to wake another.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let outcome = runtime.map_err(Error::system("start the runtime"))?.block_on(async {
-        let listen = |kind| signal(kind).map_err(Error::system("listen for signals"));
-        let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        tokio::select! {
-            outcome = Box::pin(benchmark(&mut results)) => outcome,
-            _ = interrupt.recv() => Err(Error::Aborted("interrupted".into())),
-            _ = terminate.recv() => Err(Error::Aborted("terminated".into())),
-        }
-    });
+    let runtime = runtime.map_err(Error::system("start the runtime"))?;
+    let outcome = runtime.block_on(interruption::cancelling(Box::pin(benchmark(&mut results))));
+    // The benchmark's remaining tasks end before the report.
+    drop(runtime);
     let reported = if results.measured.is_empty() { Ok(()) } else { report::write(&results) };
     outcome.and(reported)
 }

@@ -84,18 +84,18 @@ impl Swarm {
         // The service does not exist if its creation failed.
         let _ = docker(&["service", "rm", SERVICE]);
         let filter = format!("label=com.docker.swarm.service.name={SERVICE}");
-        let removed = wait_blocking("the removal of the tasks", PATIENCE, || {
-            Ok(docker(&["ps", "--all", "--quiet", "--filter", &filter])?.trim().is_empty().then_some(()))
+        let removed = Wait::new("the removal of the tasks").poll(|| {
+            docker(&["ps", "--all", "--quiet", "--filter", &filter]).is_ok_and(|tasks| tasks.trim().is_empty())
         });
         docker(&["swarm", "leave", "--force"])?;
         if !self.had_bridge && docker(&["network", "inspect", BRIDGE]).is_ok() {
-            wait_blocking("the removal of the swarm's bridge", PATIENCE, || {
+            Wait::new("the removal of the swarm's bridge").poll(|| {
                 // Fails if the engine has removed the endpoint itself.
                 let _ = docker(&["network", "disconnect", "--force", BRIDGE, INGRESS_ENDPOINT]);
-                docker(&["network", "rm", BRIDGE]).map(Some)
+                docker(&["network", "rm", BRIDGE])
             })?;
         }
-        removed
+        Ok(removed?)
     }
 }
 

@@ -3,6 +3,9 @@
 
 use std::process::Command;
 
+use harness::fixture::{Process, processes_of};
+use nix::sys::signal::Signal;
+
 /// Campaigns against a planted bug draw the same faults in every run.
 const SEED: &str = "1";
 
@@ -202,4 +205,38 @@ fn benchmarks_run_and_report_at_a_tiny_size() {
     for plot in ["scheduling-rate.svg", "latency-create.svg", "scale-recovery.svg"] {
         assert!(out.path().join(plot).is_file(), "{plot} is missing");
     }
+}
+
+#[test]
+fn interrupted_benchmark_removes_its_clusters() {
+    let program = harness::program_beside("barque").unwrap();
+    let arguments = ["writes", "--beside", program.to_str().unwrap(), "--writes", "1000000"];
+    assert_interruption_removes_clusters("bench", &arguments);
+}
+
+#[test]
+fn interrupted_scenario_removes_its_cluster() {
+    assert_interruption_removes_clusters("chaos", &["leader", "--runtime", "sim", "--runs", "1000"]);
+}
+
+/// Sends SIGINT to a program of the chaos package as soon as it has a cluster.
+fn assert_interruption_removes_clusters(name: &str, arguments: &[&str]) {
+    let scratch = tempfile::tempdir().unwrap();
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut command = Command::new(harness::program_beside(name).unwrap());
+    command.args(arguments).env("TMPDIR", scratch.path());
+    let mut program = Process::start(&mut command, log.path()).unwrap();
+    let has_cluster = || {
+        let mut folders = std::fs::read_dir(scratch.path()).unwrap().flatten();
+        folders.any(|folder| folder.path().join("kubeconfig").exists())
+    };
+    testkit::until("a cluster", has_cluster);
+
+    program.signal(Signal::SIGINT).unwrap();
+    let status = testkit::until("the end of the program", || program.ended().unwrap());
+
+    assert_eq!(status.code(), Some(1), "{}", program.log());
+    assert!(program.log().contains("interrupted"), "{}", program.log());
+    assert!(!has_cluster(), "{}", program.log());
+    assert_eq!(processes_of(scratch.path()).unwrap(), Vec::<String>::new());
 }

@@ -5,6 +5,7 @@ mod agreement;
 mod api_names;
 #[cfg(test)]
 mod backup_store;
+#[cfg(test)]
 mod campaigns;
 #[cfg(test)]
 mod clock_jumps;

@@ -91,7 +91,7 @@ async fn readyz_reports_shutdown_and_quorum_loss() {
     let (id, dir) = (cluster.id().unwrap(), cluster.dir().to_owned());
     cluster.barque(&["down", "--delete-data"]).unwrap();
     assert!(!dir.exists());
-    assert_eq!(processes_of(&dir), Vec::<String>::new());
+    assert_eq!(harness::fixture::processes_of(&dir).unwrap(), Vec::<String>::new());
     for place in ["/dev/shm", "/run", "/tmp"] {
         let names = std::fs::read_dir(place).into_iter().flatten().flatten().map(|entry| entry.file_name());
         let left: Vec<_> = names.filter(|name| name.to_string_lossy().contains(&id)).collect();
@@ -118,14 +118,6 @@ async fn stop_leader(cluster: &Cluster) -> Option<String> {
     cluster.ended(leader.pid).expect("its end");
     cluster.up().expect("it starts again");
     drained
-}
-
-/// Command lines that name a folder.
-fn processes_of(dir: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir("/proc").expect("a folder").flatten();
-    let lines = entries.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
-    let lines = lines.map(|line| String::from_utf8_lossy(&line).replace('\0', " "));
-    lines.filter(|line| line.contains(dir.to_str().expect("a name"))).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,7 @@
 //! Hosts for tests and campaigns: network namespaces on one bridge, without a route to the real network.
 
 use std::net::IpAddr;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -64,5 +65,6 @@ pub fn command(namespace: &Path, program: impl AsRef<std::ffi::OsStr>) -> Comman
 
 /// Runs `ip` with arguments that are separated by spaces.
 pub fn ip(arguments: &str) -> Result<(), Error> {
-    run(Command::new("ip").args(arguments.split_whitespace())).map(drop)
+    // Ctrl-C must not end a command that removes a namespace.
+    run(Command::new("ip").args(arguments.split_whitespace()).process_group(0)).map(drop)
 }

@@ -13,6 +13,7 @@ pub mod figures;
 pub mod fixture;
 pub mod hosts;
 mod image;
+pub mod interruption;
 pub mod load;
 pub mod login;
 pub mod network;

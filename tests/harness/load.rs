@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::Error;
+use crate::{Error, interruption};
 
 /// The percentiles by which a latency distribution is recorded.
 pub const PERCENTILES: [f64; 8] = [1.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9];
@@ -45,8 +45,9 @@ pub trait Requests: Send + 'static {
 /// Drives all clients for a while.
 ///
 /// # Errors
-/// [`Error::Answer`] when a client's task fell over.
+/// [`Error::Answer`] when a client's task fell over, and [`Error::Aborted`] after an [`interruption`].
 pub async fn drive<R: Requests>(clients: Vec<R>, duration: Duration) -> Result<Outcome, Error> {
+    interruption::check()?;
     let began = Instant::now();
     let running: Vec<_> = clients.into_iter().map(|client| tokio::spawn(one(client, began + duration))).collect();
     let (mut latencies, mut failed) = (Vec::new(), 0);

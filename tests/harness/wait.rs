@@ -1,10 +1,10 @@
-//! [`testkit::Wait`] for polls that can fail, with a timeout as [`Error::Late`].
+//! [`testkit::Wait`] for polls that can fail, with a timeout as [`Error::Late`]. An [`interruption`] ends each wait.
 
 use std::time::Duration;
 
 use testkit::{Observation, TimedOut, Wait};
 
-use crate::Error;
+use crate::{Error, interruption};
 
 /// The longest pause of [`wait_paced`].
 const PACED_PAUSE: Duration = Duration::from_millis(200);
@@ -18,7 +18,7 @@ pub async fn wait<T>(
     patience: Duration,
     look: impl AsyncFn() -> Result<Option<T>, Error>,
 ) -> Result<T, Error> {
-    Ok(Wait::new(what).within(patience).poll_async(async || Found(look().await)).await?)
+    Wait::new(what).within(patience).poll_async(async || Found(look().await)).await?
 }
 
 /// [`wait`] with longer pauses, for a state that takes seconds to reach and whose time is not measured.
@@ -30,7 +30,7 @@ pub async fn wait_paced<T>(
     patience: Duration,
     look: impl AsyncFn() -> Result<Option<T>, Error>,
 ) -> Result<T, Error> {
-    Ok(Wait::new(what).within(patience).every(PACED_PAUSE).poll_async(async || Found(look().await)).await?)
+    Wait::new(what).within(patience).every(PACED_PAUSE).poll_async(async || Found(look().await)).await?
 }
 
 /// [`wait`] on this thread.
@@ -42,7 +42,7 @@ pub fn wait_blocking<T>(
     patience: Duration,
     look: impl Fn() -> Result<Option<T>, Error>,
 ) -> Result<T, Error> {
-    Ok(Wait::new(what).within(patience).poll(|| Found(look()))?)
+    Wait::new(what).within(patience).poll(|| Found(look()))?
 }
 
 /// Runs async work to its end, for callers in and outside an async runtime. Its thread inherits the network namespace.
@@ -57,10 +57,13 @@ pub fn block_on<T: Send>(work: impl AsyncFnOnce() -> Result<T, Error> + Send) ->
 struct Found<T>(Result<Option<T>, Error>);
 
 impl<T> Observation for Found<T> {
-    type Value = T;
+    type Value = Result<T, Error>;
 
-    fn outcome(self) -> Result<T, Option<String>> {
-        self.0.outcome()?.outcome()
+    fn outcome(self) -> Result<Self::Value, Option<String>> {
+        if let Err(interrupted) = interruption::check() {
+            return Ok(Err(interrupted));
+        }
+        self.0.outcome()?.outcome().map(Ok)
     }
 }
 
