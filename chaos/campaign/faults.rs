@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use harness::Error;
 use harness::figures::Samples;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;

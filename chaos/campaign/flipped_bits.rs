@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::Call;
 use harness::{Error, wait_paced};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use testkit::Wait;
 

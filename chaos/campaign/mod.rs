@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use harness::{Cluster, Error, World};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::Fleet;

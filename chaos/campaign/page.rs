@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::faults::Fault;
 use super::report::{FAULTS, Report};
@@ -107,7 +107,7 @@ fn result(report: &Report, rule: &Rule) -> (&'static str, &'static str) {
     }
 }
 
-fn table(headings: &[&str], rows: &[Vec<String>]) -> Markup {
+fn table(headings: &[&str], rows: &[Vec<String>]) -> Html {
     html! {
         table {
             tr { @for heading in headings { th { (heading) } } }
@@ -129,7 +129,7 @@ pub fn render(report: &Report, subject: &str) -> String {
     html! {
         (DOCTYPE)
         html lang="en" {
-            head { meta charset="utf-8"; title { (verdict) " · Barque campaign" } style { (PreEscaped(STYLE)) } }
+            head { meta charset="utf-8"; title { (verdict) " · Barque campaign" } style { (Html::from_already_escaped_const(STYLE)) } }
             body {
                 h1.(class) { (verdict) }
                 p.muted { (subject) ". Operations: " (timeline.points.len()) ". Faults: " (timeline.faults.len()) ". New terms: " (report.terms) "." }
@@ -158,7 +158,7 @@ pub fn render(report: &Report, subject: &str) -> String {
 }
 
 /// The violation of a rule with the shortest excerpt, and the others folded.
-fn violations(findings: &[Finding], rule: &str) -> Markup {
+fn violations(findings: &[Finding], rule: &str) -> Html {
     let mut all: Vec<&Finding> = findings.iter().filter(|one| one.rule == rule).collect();
     all.sort_by_key(|one| (one.excerpt.is_empty(), one.excerpt.len()));
     let shown =
@@ -179,7 +179,7 @@ fn fault_rows(timeline: &Timeline) -> Vec<Vec<String>> {
     faults.map(|(one, number)| vec![number.to_string(), format!("{:.1} s", one.from), one.fault.to_string()]).collect()
 }
 
-fn chart(timeline: &Timeline) -> Markup {
+fn chart(timeline: &Timeline) -> Html {
     let seconds = timeline.seconds.max(1.0);
     let x = |at: f64| ((LEFT + WIDTH * (at / seconds).clamp(0.0, 1.0)) * 10.0).round() / 10.0;
     let y =

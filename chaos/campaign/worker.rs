@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::{Call as Request, Client};
 use http::Method;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::subject::revision_of;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
-    ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags,
 };
-use nix::fcntl::{FallocateFlags, OFlag};
+use nix::fcntl::OFlag;
 
 use super::content::{BLOCK, Content};
 use super::state::{Answer, Shared, State};
@@ -33,14 +33,14 @@ impl Served {
 
     fn create_node(
         &self,
-        request: &Request,
+        owner: Owner,
         (folder, name): (INodeNo, &OsStr),
-        (body, mode): (Body, u32),
+        (body, mode): (Body, Mode),
         opened: bool,
     ) -> Result<(FileAttr, u64), Errno> {
         let mut state = self.shared.state();
         state.check_creating()?;
-        let ino = state.tree.create(folder.0, name, Node::new(body, mode, request.uid(), request.gid()))?;
+        let ino = state.tree.create(folder.0, name, Node::new(body, mode.bits().into(), owner.uid, owner.gid))?;
         if opened {
             state.tree.opened(ino)?;
         }
@@ -89,32 +89,23 @@ impl Filesystem for Served {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let mut state = self.shared.state();
         let mut set = || {
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 state.content(ino.0, handle.map_or(state.epoch, |handle| handle.0))?;
                 state.tree.change(ino.0, |content| content.resize(size))?;
             }
             let node = state.tree.node_mut(ino.0)?;
-            node.mode = mode.map_or(node.mode, |mode| mode & 0o7777);
-            node.uid = uid.unwrap_or(node.uid);
-            node.gid = gid.unwrap_or(node.gid);
-            node.accessed = accessed.map_or(node.accessed, time);
-            node.modified = modified.map_or(node.modified, time);
+            node.mode = changes.mode.map_or(node.mode, |mode| mode.bits().into());
+            node.uid = changes.uid.unwrap_or(node.uid);
+            node.gid = changes.gid.unwrap_or(node.gid);
+            node.accessed = changes.atime.map_or(node.accessed, time);
+            node.modified = changes.mtime.map_or(node.modified, time);
             node.changed = SystemTime::now();
             state.tree.attributes(ino.0)
         };
@@ -124,15 +115,37 @@ impl Filesystem for Served {
         }
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        match self.create_node(request, (parent, name), (Body::Folder(Folder::default()), mode), false) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        match self.create_node(owner, (parent, name), (Body::Folder(Folder::default()), mode), false) {
             Ok((attributes, _)) => reply.entry(&KEEP, &attributes, GENERATION),
             Err(error) => reply.error(error),
         }
     }
 
-    fn create(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: i32, reply: ReplyCreate) {
-        match self.create_node(request, (parent, name), (Body::File(Content::default()), mode), true) {
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
+        match self.create_node(owner, (parent, name), (Body::File(Content::default()), mode), true) {
             Ok((attributes, epoch)) => {
                 reply.created(&KEEP, &attributes, GENERATION, FileHandle(epoch), FopenFlags::empty());
             }
@@ -156,6 +169,7 @@ impl Filesystem for Served {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.intersects(!RenameFlags::RENAME_NOREPLACE) {
@@ -169,7 +183,7 @@ impl Filesystem for Served {
         self.entry(reply, |state| state.tree.link(ino.0, parent.0, name).map(|()| ino.0));
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let mut state = self.shared.state();
         match state.tree.opened(ino.0) {
             // Without FOPEN_KEEP_CACHE: the kernel drops what it cached of the file.
@@ -246,12 +260,11 @@ impl Filesystem for Served {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let mut state = self.shared.state();
         let keep_length = FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        let mode = FallocateFlags::from_bits_retain(mode);
         let result = if mode.is_empty() || mode == keep_length {
             state.reserve(ino.0, handle.0, (offset, length), mode == keep_length)
         } else if mode == keep_length | FallocateFlags::FALLOC_FL_PUNCH_HOLE {

@@ -76,7 +76,7 @@ pub fn target(name: &str) -> Option<&'static Target> {
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     /// Changed samples that are tried of each; the search is left to `make fuzz`.
     const CHANGED: u64 = 150;

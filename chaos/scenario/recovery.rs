@@ -11,7 +11,7 @@ use harness::figures::{Samples, table};
 use harness::{Cluster, Error, Master, Probe, Shape, Written};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::check;

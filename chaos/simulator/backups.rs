@@ -16,7 +16,7 @@ use backup_model::{Backup, JobError, LEADER, Outcome, Record, Retention, Run, Se
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const FAULTY_STEPS: usize = 600;
 const HEALTHY_STEPS: usize = 40;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use check::history::{Answer, Call, Event, History, Listing, Operation, Watching};
 use consensus::Leadership;
 use objects::{Key, Object, Resource, kind};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 use state::{Change, EventKind, Origin, Precondition, Refusal, Revision, State, Stored, Token};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use objects::node_claims::{Claimant, Claims, Decision, Location, Presence, Registration};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const STEPS: usize = 200;
 const MACHINES_MAX: usize = 4;

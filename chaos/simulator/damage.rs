@@ -11,7 +11,7 @@ use consensus::{Clearance, Salvage, Status, inspect};
 use database::engine::{APPLIED_KEY, Family, GENERATION_KEY};
 use database::{Storage, Table};
 use objects::Key;
-use rand::Rng;
+use rand::RngExt;
 use state::{Command, Origin, RequestId, State, Transaction};
 
 use crate::disk::{self, Image};

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use database::engine::Family;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use consensus::{
 };
 use futures::{FutureExt, TryFutureExt};
 use identity::Authority;
-use rand::Rng;
+use rand::RngExt;
 use registry::Registry;
 use store::{Liveness, Proposer, Replica, Store};
 use tokio::runtime::{Builder, Runtime};

@@ -5,7 +5,7 @@
 
 use backup_model::{Owner, Ownership, Settings, Withdrawal};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const STEPS: usize = 60;
 

@@ -7,7 +7,7 @@
 #   install.sh package  what `make package` and `make release` need, but for the toolchains, which cross.sh installs
 set -euo pipefail
 
-RUST_MIN=1.95
+RUST_MIN=1.100
 BIN=${BARQUE_BIN:-$HOME/.cache/barque/bin}
 HERE=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=config/build/install_functions.sh

@@ -3,7 +3,7 @@
 //! Everything comes from the thread's cryptographically secure generator, which the operating system seeds, so that the
 //! same functions serve names, identifiers and secrets.
 
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use std::ops::Range;
 use std::time::Duration;
 

@@ -156,7 +156,7 @@ impl Cluster {
     }
 
     /// Prints the CPU and memory usage of masters and nodes periodically, until it is dropped.
-    async fn report_usage(&self) -> std::convert::Infallible {
+    async fn report_usage(&self) -> ! {
         let (masters, hollow) = (self.plane.pids(), [self.surviving.pid(), self.doomed.pid()]);
         loop {
             let (masters_cores, hollow_cores) =

@@ -235,7 +235,7 @@ async fn watch_once(
     let path = format!("{}watch=true&allowWatchBookmarks=true&resourceVersion={from}", subject.path());
     let opened = api.watch(&path, subject.accept().1).await;
     let expired = opened.as_ref().is_err_and(|error| has_status(error, StatusCode::GONE));
-    *version = Some(from).filter(|_| !expired);
+    *version = (!expired).then_some(from);
     let mut lines = opened?;
     while let Some(batch) = lines.next().await {
         sender.send_modify(|tracked| {

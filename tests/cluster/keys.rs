@@ -17,7 +17,8 @@ const LANTERN: &str = "lantern-of-the-deepest-mine";
 fn encoded(text: &str) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     // Whole groups of three bytes only: the last letters depend on what follows.
-    let groups = text.as_bytes().chunks_exact(3).map(|group| u32::from_be_bytes([0, group[0], group[1], group[2]]));
+    let groups =
+        text.as_bytes().as_chunks::<3>().0.iter().map(|group| u32::from_be_bytes([0, group[0], group[1], group[2]]));
     groups.flat_map(|bits| [18, 12, 6, 0].map(|by| char::from(LETTERS[(bits >> by & 63) as usize]))).collect()
 }
 

@@ -1,6 +1,7 @@
 //! A local cluster of real processes, started by `barque up` and removed when dropped.
 
 use std::collections::BTreeSet;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -474,16 +475,17 @@ fn up(binary: &Path, dir: &Path, shape: Shape, timers: Timers) -> Result<(), Err
     run(command.args(arguments).arg("--dir").arg(dir)).map(drop)
 }
 
-/// A program of this workspace: beside the running one, or one folder above it (test binaries).
+/// A program of this workspace: beside the running one, or in a folder above a test program.
 ///
 /// # Errors
 /// [`Error::System`] when it is not built.
 pub fn program_beside(name: &str) -> Result<PathBuf, Error> {
     let own = std::env::current_exe().map_err(Error::system("find this program"))?;
     let missing = || std::io::Error::from(std::io::ErrorKind::NotFound);
+    // Cargo puts a test program into `build/PACKAGE/HASH/out` below the directory of the programs.
     own.ancestors()
         .skip(1)
-        .take(2)
+        .take(5)
         .map(|folder| folder.join(name))
         .find(|path| path.is_file())
         .ok_or_else(missing)
@@ -509,7 +511,10 @@ impl Drop for Cluster {
             let _left_to_down = agents.poll(|| nodes.iter().all(|pid| has_ended(*pid)));
             signal_all(&masters, Signal::SIGKILL);
         }
-        if let Err(error) = self.barque(&["down", "--purge"]) {
+        // In a process group of its own, the command is out of reach of Ctrl-C.
+        let mut down = Command::new(&self.binary);
+        down.args(["down", "--purge", "--dir"]).arg(self.dir()).process_group(0);
+        if let Err(error) = run(&mut down) {
             eprintln!("the cluster in {} could not be removed: {error}", self.dir().display());
         }
     }

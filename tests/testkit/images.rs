@@ -65,7 +65,8 @@ pub fn layer(content: &[u8]) -> Vec<u8> {
 
 /// `sha256:` and the hash of `bytes`.
 pub fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{:x}", Sha256::digest(bytes))
+    let digits: String = Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("sha256:{digits}")
 }
 
 /// A tar file under construction. It takes any path of up to 100 bytes, also one that leaves the archive.

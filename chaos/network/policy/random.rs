@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
@@ -126,7 +126,7 @@ impl Generator {
         let cidr = self.pick(&all);
         let inner: Vec<&IpNet> = all.iter().filter(|other| **other != cidr && cidr.contains(*other)).collect();
         let count = self.random.random_range(0..=2);
-        let except: Vec<&&IpNet> = inner.choose_multiple(&mut self.random, count).collect();
+        let except: Vec<&&IpNet> = inner.sample(&mut self.random, count).collect();
         json!({"cidr": cidr, "except": except})
     }
 

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use objects::lifecycle::{DeleteOptions, Preconditions};
 use objects::{Key, Status, conditions};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use registry::Registry;
 use serde_json::{Value, json};
 use state::Stored;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use objects::lifecycle::{DeleteOptions, Propagation};
 use objects::{Key, Status};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 use state::State;

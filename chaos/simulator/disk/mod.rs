@@ -13,7 +13,7 @@ use std::io;
 use std::path::PathBuf;
 use std::task::{Context, Poll, Waker};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 pub use handle::open;

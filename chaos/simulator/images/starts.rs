@@ -9,7 +9,7 @@ use image_model::starts::after_start;
 use image_model::{Access, Digest, Image, Import, Origin, Owner, Reference, Usage};
 use jiff::Timestamp;
 use objects::Key;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{Bug, Checked};

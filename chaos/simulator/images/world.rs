@@ -6,7 +6,7 @@ use std::time::Duration;
 use image_model::{Digest, HOLDERS_WANTED, Import, Purpose, Reference};
 use jiff::Timestamp;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::controller::Controller;
 use super::machine::{Fetches, Machine, Power};

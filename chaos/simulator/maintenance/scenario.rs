@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use jiff::Timestamp;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::Bug;
 

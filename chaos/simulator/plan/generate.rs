@@ -1,7 +1,7 @@
 //! The plan of a seed. Each seed draws small limits and its own subset of the kinds of faults (swarm testing), because
 //! with all kinds at once some faults keep others from mattering.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use state::level::LEVEL;
 

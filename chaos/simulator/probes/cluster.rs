@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use network_model::reachability::{Member, Peers, Prober, judge};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 

@@ -25,7 +25,7 @@
 mod cluster;
 
 use network_model::reachability::Fault;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 

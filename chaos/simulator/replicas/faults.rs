@@ -5,7 +5,7 @@
 //! Machines lose power, shut down and pause, agents die, and links are cut. Disks fail, are deleted and are rolled
 //! back. Masters lag, lose their quorum and are restored.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use replica_model::Phase;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use replica_model::api::Message;
 use replica_model::drbd::DiskState;
 use replica_model::{Action, Phase, REBUILD_AFTER, Record, Replication, Request, Version};

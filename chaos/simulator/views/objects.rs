@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use network_model::view::compact::{self, Kind};
 use network_model::view::{Node, Service, Slice};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use network_model::view::Slice;
 use network_model::view::compact::{self, Kind};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::objects::{self, Kept};

@@ -1,7 +1,6 @@
 //! The server: accepts connections (TLS, HTTP/1.1, HTTP/2) within limits, and drains them at the end.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -140,12 +139,12 @@ pub fn serve(
 /// connections that never finish their handshake cannot keep others out.
 struct Handshakes {
     most: usize,
-    oldest_first: VecDeque<oneshot::Sender<Infallible>>,
+    oldest_first: VecDeque<oneshot::Sender<!>>,
 }
 
 impl Handshakes {
     /// Adds a handshake. The receiver ends when the handshake has to be dropped; its own drop removes the handshake.
-    fn begin(&mut self) -> oneshot::Receiver<Infallible> {
+    fn begin(&mut self) -> oneshot::Receiver<!> {
         if self.oldest_first.len() >= self.most {
             self.oldest_first.retain(|one| !one.is_closed());
             if self.oldest_first.len() >= self.most {
@@ -246,7 +245,7 @@ async fn connection(
                 let is_closing = unread.finish(&mut response).await;
                 has_unread_input.store(is_closing, Ordering::Relaxed);
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         })
     });
     let mut builder = Builder::new(TokioExecutor::new());

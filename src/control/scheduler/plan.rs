@@ -227,7 +227,7 @@ impl Planner {
     }
 
     fn preempt(&mut self, pod: &Arc<PodInfo>, snapshot: &Snapshot, mut failure: Failure) -> Decision {
-        let id = Some(&pod.template.id).filter(|_| pod.claims.is_empty());
+        let id = pod.claims.is_empty().then_some(&pod.template.id);
         if !preemption::is_eligible(pod, snapshot) {
             failure.message += &preemption::why_not_eligible(pod, snapshot);
             return Decision::Fail(failure);

@@ -7,7 +7,7 @@
 use access_model::api::{Credential, Inventory, Kind, Target, TokenTracking};
 use explain::text::{counted, names, printable};
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -82,7 +82,7 @@ fn matches_search(credential: &Credential, search: &str) -> bool {
     has_words(search, &texts)
 }
 
-fn row(inventory: &Inventory, credential: &Credential, may_revoke: bool) -> Markup {
+fn row(inventory: &Inventory, credential: &Credential, may_revoke: bool) -> Html {
     let roles = inventory.roles_of(credential);
     let short_id: String = credential.id.chars().take(ID_DIGITS).collect();
     html! {
@@ -106,7 +106,7 @@ fn row(inventory: &Inventory, credential: &Credential, may_revoke: bool) -> Mark
 }
 
 /// Renders a table cell, or a dash for an absent value. Narrow screens show `label` beside the text.
-fn cell(label: &str, text: Option<String>) -> Markup {
+fn cell(label: &str, text: Option<String>) -> Html {
     match text {
         Some(text) => html! { td.term data-label=(label) { (text) } },
         None => html! { td.muted.absent { "–" } },
@@ -114,7 +114,7 @@ fn cell(label: &str, text: Option<String>) -> Markup {
 }
 
 /// Renders the button that revokes this credential. A session or a certificate also gets one that revokes its user.
-fn revoke_buttons(inventory: &Inventory, credential: &Credential, short_id: &str) -> Markup {
+fn revoke_buttons(inventory: &Inventory, credential: &Credential, short_id: &str) -> Html {
     let user = printable(&credential.user);
     let title = format!("Revoke {} {short_id} of {user}", credential.kind.name());
     let consequence = match credential.kind {
@@ -150,7 +150,7 @@ fn user_consequence(inventory: &Inventory, user: &str) -> String {
 
 /// Renders a button for the dashboard's script, which asks for confirmation with `data-title` and `data-warning`, and
 /// then posts `data-action` to `data-path`.
-fn button(label: &str, title: &str, consequence: &str, target: Target) -> Markup {
+fn button(label: &str, title: &str, consequence: &str, target: Target) -> Html {
     let action = json!(RevokeAction { target });
     html! {
         button.danger.small type="button" data-path=(REVOKE_PATH) data-action=(action) data-title=(title)

@@ -3,7 +3,7 @@
 use explain::history::Change;
 use explain::summaries::{self, Node, Workload};
 use explain::{Inspector, Lookup, ObjectRef};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -172,7 +172,7 @@ pub(crate) fn target(view: &Inspector<'_>, name: &ObjectRef, uid: &str) -> Optio
     })
 }
 
-fn button(name: &ObjectRef, action: &Action) -> Markup {
+fn button(name: &ObjectRef, action: &Action) -> Html {
     let operation = action.operation;
     let (label, warning) = words(operation, name);
     let title = if operation == Operation::Run { format!("Run {name} now") } else { format!("{label} {name}") };
@@ -182,7 +182,7 @@ fn button(name: &ObjectRef, action: &Action) -> Markup {
     }
 }
 
-pub(crate) fn buttons(view: &Inspector<'_>, route: &Route, stored: &Stored) -> Markup {
+pub(crate) fn buttons(view: &Inspector<'_>, route: &Route, stored: &Stored) -> Html {
     let name = view.name(&stored.key);
     let Some(target) = target(view, &name, &stored.meta().uid) else { return html! {} };
     let replicas = || u32::try_from(summaries::of::<Workload>(stored).readiness()?.1).ok();
@@ -195,7 +195,7 @@ pub(crate) fn buttons(view: &Inspector<'_>, route: &Route, stored: &Stored) -> M
 }
 
 /// The button for a deleted object, if it is gone, its namespace is not, and the caller may create it.
-pub(crate) fn undelete_button(view: &Inspector<'_>, deletion: &Change) -> Markup {
+pub(crate) fn undelete_button(view: &Inspector<'_>, deletion: &Change) -> Html {
     let name = &deletion.object;
     let is_gone = |key: Key| matches!(view.lookup(&key), Lookup::Missing);
     let is_offered = is_gone(name.key())

@@ -1,7 +1,7 @@
 //! Small graphs of recent usage. Sizes and colors are attributes too, for the style sheet of release 0.3.0.
 
 use explain::Inspector;
-use maud::{Markup, html};
+use maud::{Html, html};
 use state::Stored;
 
 use crate::usage::{History, Metric, Trend};
@@ -41,7 +41,7 @@ fn paths(values: &[Option<i64>], top: i64) -> (String, String) {
     (line, area)
 }
 
-fn draw(view: &Inspector<'_>, metric: Metric, trend: &Trend, [width, height]: [&str; 2]) -> Markup {
+fn draw(view: &Inspector<'_>, metric: Metric, trend: &Trend, [width, height]: [&str; 2]) -> Html {
     let (line, area) = paths(&trend.values, ceiling(metric, peak(trend)));
     html! {
         svg.graph role="img" width=(width) height=(height) viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" {
@@ -53,12 +53,12 @@ fn draw(view: &Inspector<'_>, metric: Metric, trend: &Trend, [width, height]: [&
 }
 
 /// A graph for a row of a list; nothing without samples.
-pub(crate) fn sparkline(view: &Inspector<'_>, history: &History, stored: &Stored, metric: Metric) -> Markup {
+pub(crate) fn sparkline(view: &Inspector<'_>, history: &History, stored: &Stored, metric: Metric) -> Html {
     html! { @if let Some(trend) = history.trend(view, stored, metric) { (draw(view, metric, &trend, ["72", "22"])) } }
 }
 
 /// The graphs of an object's page, with axes; nothing without samples.
-pub(crate) fn cards(view: &Inspector<'_>, history: &History, stored: &Stored) -> Markup {
+pub(crate) fn cards(view: &Inspector<'_>, history: &History, stored: &Stored) -> Html {
     let trend = |metric| Some((metric, history.trend(view, stored, metric)?));
     let trends: Vec<(Metric, Trend)> = Metric::ALL.into_iter().filter_map(trend).collect();
     html! {

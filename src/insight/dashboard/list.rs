@@ -1,6 +1,6 @@
 //! Sorting and filtering of lists. Both are part of the route, so they cover all rows, and survive refreshes and reloads.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 use objects::quantity::Quantity;
 use state::Stored;
@@ -102,7 +102,7 @@ fn direction(route: &Route, title: &str) -> Option<&'static str> {
 }
 
 /// A column's title, as a link that sorts by it or reverses the order.
-pub(crate) fn sort_link(route: &Route, title: &str) -> Markup {
+pub(crate) fn sort_link(route: &Route, title: &str) -> Html {
     let descending = if route.sort == title { !route.descending } else { LARGEST_FIRST.contains(&title) };
     let sorted = Route { sort: title.to_owned(), descending, from: 0, ..route.clone() };
     html! {
@@ -112,7 +112,7 @@ pub(crate) fn sort_link(route: &Route, title: &str) -> Markup {
 }
 
 /// The head of a table that sorts.
-pub(crate) fn head(route: &Route, titles: &[&str]) -> Markup {
+pub(crate) fn head(route: &Route, titles: &[&str]) -> Html {
     html! { thead.sorts { tr { @for title in titles { th aria-sort=[direction(route, title)] { (sort_link(route, title)) } } } } }
 }
 

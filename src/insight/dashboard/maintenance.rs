@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use maintenance_model::api::{MachineStatus, OperationStatus, State, Status};
 use maintenance_model::table::{self, Rows};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::columns::human_duration;
 
 use crate::widgets::{Tone, pill, prose};
@@ -36,7 +36,7 @@ pub fn card(status: &Status, now: Timestamp) -> String {
     card.into_string()
 }
 
-fn details(operation: &OperationStatus, now: Timestamp) -> Markup {
+fn details(operation: &OperationStatus, now: Timestamp) -> Html {
     let tone = match operation.state {
         State::Running | State::Cancelled => Tone::Neutral,
         State::Succeeded => Tone::Good,
@@ -60,7 +60,7 @@ fn details(operation: &OperationStatus, now: Timestamp) -> Markup {
     }
 }
 
-fn row(machine: &MachineStatus, now: Timestamp) -> Markup {
+fn row(machine: &MachineStatus, now: Timestamp) -> Html {
     let tone = if machine.is_finished && machine.note.is_none() {
         Tone::Good
     } else if table::is_active(machine) {

@@ -4,7 +4,7 @@ use std::f64::consts::TAU;
 
 use explain::text::counted;
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::columns::human_duration;
 
 use crate::route::{Page, Route};
@@ -125,7 +125,7 @@ impl Group {
         self.warning_card(faults).into_string()
     }
 
-    fn warning_card(&self, faults: bool) -> Markup {
+    fn warning_card(&self, faults: bool) -> Html {
         let warnings: Vec<_> = self.warnings.iter().filter(|one| one.is_fault == faults).collect();
         html! {
             @if !warnings.is_empty() {
@@ -157,7 +157,7 @@ impl Group {
         .into_string()
     }
 
-    fn ring(&self) -> Markup {
+    fn ring(&self) -> Html {
         let count = self.members.len();
         let (radius, shift) = match count {
             1 => (0.0, 0.0),
@@ -191,7 +191,7 @@ impl Group {
     }
 
     /// The end of each log as a bar, all on one scale.
-    fn logs(&self) -> Markup {
+    fn logs(&self) -> Html {
         let reports = || self.members.iter().filter_map(|member| member.report.as_ref());
         let end = reports().map(|report| report.written.max(report.applied)).max().unwrap_or(0);
         let behind = end - reports().map(|report| report.applied).min().unwrap_or(0);
@@ -222,7 +222,7 @@ impl Group {
     }
 
     /// One lane for each master, with the terms in which it led.
-    fn time_line(&self) -> Markup {
+    fn time_line(&self) -> Html {
         let Some(first) = self.elections.first() else {
             return empty(Tone::Neutral, "No elections", "Each master remembers the last twenty since it started.");
         };

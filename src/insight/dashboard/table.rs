@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use explain::Inspector;
 use jiff::{SignedDuration, Timestamp};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::{Key, Kind, columns};
 use serde_json::Value;
 use state::Stored;
@@ -83,7 +83,7 @@ pub(crate) fn render(
     kind: &Arc<Kind>,
     mut all: Vec<&Stored>,
     omitted: Option<&str>,
-) -> (Markup, Markup) {
+) -> (Html, Html) {
     let is_pod = kind.resource().as_str() == "pods";
     let mut columns = titles(kind, |title| is_pod && (title == "Node" || title == "IP" && omitted.is_some()));
     columns.retain(|(_, title)| Some(title.as_str()) != omitted);
@@ -142,7 +142,7 @@ fn is_absent(text: &str) -> bool {
     matches!(text, "" | "<none>" | "<unset>")
 }
 
-fn cell(view: &Inspector<'_>, stored: &Stored, title: &str, text: &str) -> Markup {
+fn cell(view: &Inspector<'_>, stored: &Stored, title: &str, text: &str) -> Html {
     /// A longer text may wrap.
     const SHORT: usize = 24;
     html! {
@@ -152,7 +152,7 @@ fn cell(view: &Inspector<'_>, stored: &Stored, title: &str, text: &str) -> Marku
 }
 
 /// The text of a column; a status has its color, and a pod's node is a link.
-pub(crate) fn field(view: &Inspector<'_>, stored: &Stored, title: &str, text: &str) -> Markup {
+pub(crate) fn field(view: &Inspector<'_>, stored: &Stored, title: &str, text: &str) -> Html {
     match (title, tree::status(stored)) {
         ("Status", Some((tone, _))) => pill(tone, text),
         ("Node", _) if stored.key.resource.as_str() == "pods" => link_if_readable(view, &Key::new("nodes", "", text)),

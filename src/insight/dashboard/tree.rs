@@ -4,12 +4,12 @@ use explain::Inspector;
 use explain::summaries::{self, PodHealth, Workload};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 use state::Stored;
 
 use crate::route::{Route, Tab};
-use crate::widgets::{Tone, link, pill};
+use crate::widgets::{Tone, is_empty, link, pill};
 
 /// The most children of one object that are shown.
 const CHILDREN_MAX: usize = 8;
@@ -48,7 +48,7 @@ pub(crate) fn status(stored: &Stored) -> Option<(Tone, String)> {
 }
 
 /// One line: kind, name, details and status.
-pub(crate) fn row(view: &Inspector<'_>, stored: &Stored, detail: &str) -> Markup {
+pub(crate) fn row(view: &Inspector<'_>, stored: &Stored, detail: &str) -> Html {
     let is_pod = stored.key.resource.as_str() == "pods";
     let restarts = if is_pod { PodHealth::of(stored).restarts } else { 0 };
     html! {
@@ -68,12 +68,12 @@ pub(crate) fn row(view: &Inspector<'_>, stored: &Stored, detail: &str) -> Markup
 }
 
 /// All that belongs to an object, as the items of a list.
-pub(crate) fn branches<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Markup {
+pub(crate) fn branches<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Html {
     html! { (entrances(view, stored)) (children(view, stored, 1)) }
 }
 
 /// The Services that select a workload's pods, with the Ingresses that route to them.
-fn entrances(view: &Inspector<'_>, stored: &Stored) -> Markup {
+fn entrances(view: &Inspector<'_>, stored: &Stored) -> Html {
     struct Selector(Vec<(String, String)>, String);
     struct Backends(Vec<String>, String);
     let selector = |stored: &Stored| {
@@ -115,7 +115,7 @@ fn entrances(view: &Inspector<'_>, stored: &Stored) -> Markup {
     }
 }
 
-fn children<'a>(view: &Inspector<'a>, stored: &'a Stored, depth: usize) -> Markup {
+fn children<'a>(view: &Inspector<'a>, stored: &'a Stored, depth: usize) -> Html {
     if stored.key.resource.as_str() == "pods" {
         return claims(view, stored);
     }
@@ -130,7 +130,7 @@ fn children<'a>(view: &Inspector<'a>, stored: &'a Stored, depth: usize) -> Marku
 }
 
 /// Objects as the items of a list, those in trouble first.
-fn items<'a>(view: &Inspector<'a>, mut all: Vec<&'a Stored>, depth: usize) -> Markup {
+fn items<'a>(view: &Inspector<'a>, mut all: Vec<&'a Stored>, depth: usize) -> Html {
     all.compact_sort_by_key(|one| status(one).map(|(tone, _)| tone));
     let more = all.get(CHILDREN_MAX).map(|next| {
         let search = next.meta().controller().map(|owner| owner.name.to_string()).unwrap_or_default();
@@ -142,14 +142,14 @@ fn items<'a>(view: &Inspector<'a>, mut all: Vec<&'a Stored>, depth: usize) -> Ma
             @let below = children(view, one, depth + 1);
             li {
                 (row(view, one, node))
-                @if !below.0.is_empty() { ul { (below) } }
+                @if !is_empty(&below) { ul { (below) } }
             }
         }
         @if let Some(more) = more { li.more { a href=(more.href()) { (all.len() - CHILDREN_MAX) " more" } } }
     }
 }
 
-fn claims(view: &Inspector<'_>, pod: &Stored) -> Markup {
+fn claims(view: &Inspector<'_>, pod: &Stored) -> Html {
     let names = explain::summaries::claims_of(pod);
     let claims = names.0.iter().filter_map(|name| view.get("persistentvolumeclaims", &pod.key.namespace, name).found());
     html! { @for claim in claims.take(CHILDREN_MAX) { li { (row(view, claim, "")) } } }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use explain::Inspector;
 use explain::summaries::claims_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::Value;
 use state::Stored;
@@ -137,7 +137,7 @@ impl<'v, 'a> ClaimUsage<'v, 'a> {
     }
 
     /// How full a claim is, as text and a bar.
-    pub fn render(&mut self, namespace: &str, claim: &str) -> Markup {
+    pub fn render(&mut self, namespace: &str, claim: &str) -> Html {
         let Space { used, free, is_short_of_inodes } = match self.space(namespace, claim) {
             Ok(space) => space,
             Err(reason) => return html! { span.muted { "Unknown: " (reason) } },

@@ -1,7 +1,7 @@
 //! The parts that pages share.
 
 use explain::{Finding, Inspector, ObjectRef, Severity};
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use objects::Key;
 
 use crate::editor::create_button;
@@ -30,12 +30,12 @@ impl Tone {
     }
 }
 
-pub(crate) fn pill(tone: Tone, text: impl Render) -> Markup {
+pub(crate) fn pill(tone: Tone, text: impl ToHtml) -> Html {
     html! { span.pill.(tone.class()) { (text) } }
 }
 
 /// A figure of the overview.
-pub(crate) fn tile(href: &str, tone: Tone, label: &str, (good, all): (usize, usize), detail: impl Render) -> Markup {
+pub(crate) fn tile(href: &str, tone: Tone, label: &str, (good, all): (usize, usize), detail: impl ToHtml) -> Html {
     let percent = good as f64 * 100.0 / all.max(1) as f64;
     html! {
         a.tile.(tone.class()) href=(href) {
@@ -49,7 +49,7 @@ pub(crate) fn tile(href: &str, tone: Tone, label: &str, (good, all): (usize, usi
 }
 
 /// A bar for a part of a whole, with a mark for a second part.
-pub(crate) fn meter(part: Option<i64>, mark: Option<i64>, whole: i64) -> Markup {
+pub(crate) fn meter(part: Option<i64>, mark: Option<i64>, whole: i64) -> Html {
     let percent = |value: i64| (value as f64 * 100.0 / whole.max(1) as f64).clamp(0.0, 100.0);
     let width = |value: i64| format!("{:.1}%", percent(value));
     html! {
@@ -62,17 +62,17 @@ pub(crate) fn meter(part: Option<i64>, mark: Option<i64>, whole: i64) -> Markup 
 }
 
 /// A link to an object, with its name as the text.
-pub(crate) fn link(key: &Key) -> Markup {
+pub(crate) fn link(key: &Key) -> Html {
     html! { a href=(Route::object(key, Tab::Summary).href()) { (key.name) } }
 }
 
 /// As [`link`], but only the name if the object is gone or hidden.
-pub(crate) fn link_if_readable(view: &Inspector<'_>, key: &Key) -> Markup {
+pub(crate) fn link_if_readable(view: &Inspector<'_>, key: &Key) -> Html {
     html! { @if view.lookup(key).found().is_some() { (link(key)) } @else { (key.name) } }
 }
 
 /// A link to an object, with its kind and namespace.
-pub(crate) fn chip(object: &ObjectRef) -> Markup {
+pub(crate) fn chip(object: &ObjectRef) -> Html {
     html! {
         a.chip href=(Route::object(&object.key(), Tab::Summary).href()) {
             span.kind { (object.kind) } " "
@@ -83,7 +83,7 @@ pub(crate) fn chip(object: &ObjectRef) -> Markup {
 }
 
 /// A text whose parts between backticks are code.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
@@ -92,12 +92,16 @@ pub(crate) fn prose(text: &str) -> Markup {
 }
 
 /// A finding of `why`, in the words of the command.
-pub(crate) fn finding<C>(finding: &Finding<C>, is_open: bool) -> Markup {
-    finding_with_buttons(finding, is_open, &Markup::default())
+pub(crate) fn finding<C>(finding: &Finding<C>, is_open: bool) -> Html {
+    finding_with_buttons(finding, is_open, &Html::default())
+}
+
+pub(crate) fn is_empty(html: &Html) -> bool {
+    html.clone().into_string().is_empty()
 }
 
 /// As [`finding`], with buttons that apply the fix.
-pub(crate) fn finding_with_buttons<C>(finding: &Finding<C>, is_open: bool, buttons: &Markup) -> Markup {
+pub(crate) fn finding_with_buttons<C>(finding: &Finding<C>, is_open: bool, buttons: &Html) -> Html {
     const CHIPS: usize = 6;
     let tone = if finding.severity == Severity::Problem { Tone::Bad } else { Tone::Neutral };
     html! {
@@ -123,7 +127,7 @@ pub(crate) fn finding_with_buttons<C>(finding: &Finding<C>, is_open: bool, butto
                     }
                 }
                 @if !finding.remedy.is_empty() { dt { "Fix" } dd { (prose(&finding.remedy)) } }
-                @if !buttons.0.is_empty() { dd.fixes { (buttons) } }
+                @if !is_empty(buttons) { dd.fixes { (buttons) } }
                 @if let Some(command) = &finding.command {
                     dt { @if finding.command_fixes { "Run to fix" } @else { "Run" } }
                     dd.command { code { (command) } button.small type="button" data-copy=(command) { "Copy" } }
@@ -134,7 +138,7 @@ pub(crate) fn finding_with_buttons<C>(finding: &Finding<C>, is_open: bool, butto
 }
 
 /// The lines of a unified diff, colored by their signs.
-pub(crate) fn diff(lines: &[String]) -> Markup {
+pub(crate) fn diff(lines: &[String]) -> Html {
     let class = |line: &str| match line.chars().next() {
         Some('+') => "added",
         Some('-') => "removed",
@@ -144,11 +148,11 @@ pub(crate) fn diff(lines: &[String]) -> Markup {
 }
 
 /// What `why` could not examine.
-pub(crate) fn unchecked(all: &[String]) -> Markup {
+pub(crate) fn unchecked(all: &[String]) -> Html {
     html! { @for what in all { p.note { "Not checked: " (what) } } }
 }
 
-pub(crate) fn empty(tone: Tone, title: &str, detail: &str) -> Markup {
+pub(crate) fn empty(tone: Tone, title: &str, detail: &str) -> Html {
     html! { .empty.(tone.class()) { strong { (title) } p { (prose(detail)) } } }
 }
 
@@ -158,19 +162,19 @@ pub fn error(title: &str, detail: &str) -> String {
 }
 
 /// In place of a list without rows.
-pub(crate) fn no_match(route: &Route) -> Markup {
+pub(crate) fn no_match(route: &Route) -> Html {
     let detail =
         if route.search.is_empty() { "There are none that you may list." } else { "Nothing matches the filter." };
     empty(Tone::Neutral, "Nothing here", detail)
 }
 
 /// The field that filters a list.
-pub(crate) fn search_field(route: &Route) -> Markup {
+pub(crate) fn search_field(route: &Route) -> Html {
     html! { input type="search" name="search" value=(route.search) placeholder="Filter" aria-label="Filter" autocomplete="off"; }
 }
 
 /// The selector of the caller's namespaces; nothing if they have none. The script remembers the choice.
-pub(crate) fn namespace_selector(view: &Inspector<'_>, route: &Route) -> Markup {
+pub(crate) fn namespace_selector(view: &Inspector<'_>, route: &Route) -> Html {
     let namespaces = view.namespaces();
     html! {
         @if !namespaces.is_empty() {
@@ -183,7 +187,7 @@ pub(crate) fn namespace_selector(view: &Inspector<'_>, route: &Route) -> Markup 
 }
 
 /// The heading of a list, with its filters.
-pub(crate) fn list_heading(view: &Inspector<'_>, route: &Route, title: &str, is_namespaced: bool) -> Markup {
+pub(crate) fn list_heading(view: &Inspector<'_>, route: &Route, title: &str, is_namespaced: bool) -> Html {
     html! {
         header.heading {
             h1 { (title) }
@@ -197,7 +201,7 @@ pub(crate) fn list_heading(view: &Inspector<'_>, route: &Route, title: &str, is_
 }
 
 /// The rows of the route's page, and the links to the others.
-pub(crate) fn paged<'r, T>(route: &Route, rows: &'r [T]) -> (&'r [T], Markup) {
+pub(crate) fn paged<'r, T>(route: &Route, rows: &'r [T]) -> (&'r [T], Html) {
     let from = if route.from < rows.len() { route.from } else { 0 };
     let to = rows.len().min(from + ROWS);
     let href = |from: usize| Route { from, ..route.clone() }.href();

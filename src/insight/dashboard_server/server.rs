@@ -1,6 +1,5 @@
 //! The HTTP server on loopback.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -55,8 +54,7 @@ impl Server {
             };
             let server = Arc::clone(&self);
             tokio::spawn(async move {
-                let service =
-                    service_fn(|request| async { Ok::<_, Infallible>(Box::pin(server.answer(request)).await) });
+                let service = service_fn(|request| async { Ok::<_, !>(Box::pin(server.answer(request)).await) });
                 let mut builder = http1::Builder::new();
                 builder.timer(TokioTimer::new()).header_read_timeout(READ_DEADLINE);
                 // Browsers drop connections at any time.

@@ -330,7 +330,7 @@ pub fn show(path: &[Step]) -> String {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use serde_json::json;
 
     use super::*;

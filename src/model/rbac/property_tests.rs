@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use objects::Key;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::{Attributes, Index, RbacKind, Rule, Target, User, cover};
@@ -13,7 +13,7 @@ use crate::{Attributes, Index, RbacKind, Rule, Target, User, cover};
 /// Up to `most` words, each at most once.
 fn some_words(random: &mut StdRng, from: &[&str], most: usize) -> Vec<String> {
     let count = random.random_range(0..=most);
-    from.choose_multiple(random, count).map(|word| (*word).to_owned()).collect()
+    from.sample(random, count).map(|word| (*word).to_owned()).collect()
 }
 
 const VERBS: [&str; 3] = ["get", "put", "*"];

@@ -11,10 +11,15 @@ use crate::Error;
 /// The data directory of a node whose file names none.
 pub const NODE_DIR: &str = "/var/lib/barque/node";
 
+/// Parses YAML. Numbers and booleans may be quoted, as templates often write them.
+pub fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
+    serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
+}
+
 /// Reads a YAML file.
 pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Error> {
     let text = std::fs::read_to_string(path).map_err(DiskError::of("read", path))?;
-    serde_saphyr::from_str(&text).map_err(|error| {
+    parse(&text).map_err(|error| {
         // Without the quoted lines around the mistake: an error is one line, and it names the place.
         let reason = error.without_snippet().to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ");
         Error::Parse { path: path.to_owned(), reason }
@@ -33,4 +38,15 @@ pub fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), Error> {
 pub fn read_token(path: &Path) -> Result<identity::JoinToken, Error> {
     let text = std::fs::read_to_string(path).map_err(DiskError::of("read the join token from", path))?;
     Ok(text.parse::<Invitation>()?.token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_numbers_and_booleans_are_read_like_plain_ones() {
+        let parsed: (u16, bool, f64, String) = parse(r#"["7443", 'true', "0.5", "7"]"#).unwrap();
+        assert_eq!(parsed, (7443, true, 0.5, "7".to_owned()));
+    }
 }

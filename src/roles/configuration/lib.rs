@@ -11,7 +11,7 @@ mod node_file;
 mod pressure_file;
 
 pub use error::Error;
-pub use files::{NODE_DIR, read, read_token, write};
+pub use files::{NODE_DIR, parse, read, read_token, write};
 pub use node_file::{
     DeviceFile, FailoverFile, NodeFile, PodNetwork, ReplicasFile, ReservedFile, ShutdownFile, backend,
 };

@@ -503,7 +503,7 @@ async fn serve(
 }
 
 /// Logs that the master is ready once it has the state.
-async fn log_readiness(options: &Options, record: &Record, consensus: &Consensus) -> std::convert::Infallible {
+async fn log_readiness(options: &Options, record: &Record, consensus: &Consensus) -> ! {
     if !consensus.has_state() {
         info!(peers = %options.peers.advertise, "waiting for the state; the leader must reach this master's peer port");
         consensus.state_received().await;

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use backup_model::Destination;
 use bytes::Bytes;
@@ -124,7 +124,11 @@ impl S3 {
 }
 
 fn sign<'a>(action: &impl S3Action<'a>) -> Url {
-    action.sign_with_time(VALIDITY, &(base::clock::now() - BACKDATING))
+    // rusty-s3 has its own version of jiff.
+    match SystemTime::from(base::clock::now() - BACKDATING).try_into() {
+        Ok(time) => action.sign_with_time(VALIDITY, &time),
+        Err(_) => action.sign(VALIDITY),
+    }
 }
 
 /// Gives a listing the XML namespace of AWS. The parser insists on that, but some servers omit it or spell it differently.
@@ -134,10 +138,23 @@ fn with_aws_namespace(listing: &str) -> Option<String> {
     Some(format!(r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{content}"#))
 }
 
+/// Removes the times from a listing. They are not used, and the parser refuses one in any format but RFC 3339.
+fn without_times(listing: &str) -> String {
+    let mut kept = String::new();
+    let mut rest = listing;
+    while let Some((before, inside)) = rest.split_once("<LastModified>")
+        && let Some((_time, after)) = inside.split_once("</LastModified>")
+    {
+        kept.push_str(before);
+        rest = after;
+    }
+    kept + rest
+}
+
 /// Returns the files of a listing, relative to `root`; `None` if the listing is invalid, or is cut off without a next page.
 fn parse_page(listing: &str, root: &str) -> Option<Page> {
     // The parser itself refuses a listing that is truncated and has no continuation token.
-    let listed = ListObjectsV2::parse_response(&with_aws_namespace(listing)?).ok()?;
+    let listed = ListObjectsV2::parse_response(&with_aws_namespace(&without_times(listing))?).ok()?;
     let mut files = Vec::new();
     for file in &listed.contents {
         files.push((file.key.strip_prefix(root)?.to_owned(), file.size?));
@@ -244,6 +261,14 @@ impl Bucket for S3 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listing_may_have_times_in_any_format() {
+        let file = |time| format!("<Contents><Key>a</Key><LastModified>{time}</LastModified><Size>1</Size></Contents>");
+        let files = ["2027-01-01T00:00:00.000Z", "2027-01-01T00:00:00", "Fri, 01 Jan 2027 00:00:00 GMT"].map(file);
+        let page = parse_page(&format!("<ListBucketResult>{}</ListBucketResult>", files.concat()), "");
+        assert_eq!(page.unwrap().files.len(), 3);
+    }
 
     #[test]
     fn listing_that_is_cut_off_or_lacks_a_size_is_refused() {

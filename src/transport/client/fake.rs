@@ -12,7 +12,6 @@ use hyper_util::server::conn::auto;
 use identity::{Authority, ReloadableCert, tls};
 use rustls::ClientConfig;
 use serde_json::Value;
-use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-pub(crate) type Body = BoxBody<Bytes, Infallible>;
+pub(crate) type Body = BoxBody<Bytes, !>;
 type Handler = dyn Fn(Call) -> Option<Response<Body>> + Send + Sync;
 
 /// One cluster for all tests of a process.
@@ -128,7 +127,7 @@ async fn answer(
     request: Request<Incoming>,
     handler: Arc<Handler>,
     calls: Arc<Mutex<Vec<Call>>>,
-) -> Result<Response<Body>, Infallible> {
+) -> Result<Response<Body>, !> {
     let (method, path) = (request.method().to_string(), request.uri().path_and_query().unwrap().to_string());
     let body = request.into_body().collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
     let call = Call { method, path, body };
@@ -168,7 +167,7 @@ pub(crate) fn stream() -> (mpsc::UnboundedSender<Bytes>, Response<Body>) {
     let (sender, receiver) = mpsc::unbounded_channel::<Bytes>();
     let frames = futures::stream::unfold(receiver, |mut receiver| async move {
         let bytes = receiver.recv().await?;
-        Some((Ok::<_, Infallible>(Frame::data(bytes)), receiver))
+        Some((Ok::<_, !>(Frame::data(bytes)), receiver))
     });
     (sender, Response::new(BodyExt::boxed(StreamBody::new(frames))))
 }

@@ -3,7 +3,6 @@
 //! An upload has an HTTP/1.1 connection of its own. HTTP/2 would limit it to a master's small stream window in each round trip,
 //! and its pings would wait behind the body on a slow link. In place of pings, a master is probed while the upload stands still.
 
-use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -75,7 +74,7 @@ impl Client {
         call: &Call,
         body: BoxStream<'static, Bytes>,
     ) -> Result<Response, String> {
-        let frames = body.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk))).boxed();
+        let frames = body.map(|chunk| Ok::<_, !>(Frame::data(chunk))).boxed();
         let mut request = self.build(call).map_err(|failure| failure.reason)?.map(|_| StreamBody::new(frames));
         let host = HeaderValue::from_str(&master.authority()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(HOST, host);

@@ -1,6 +1,5 @@
 //! Connections and requests through proxies on loopback.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -61,7 +60,7 @@ async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, st
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         assert!(!request.headers().contains_key(PROXY_AUTHORIZATION), "the proxy's password reached the server");
         let body = Full::new(Bytes::from(request.uri().to_string()));
-        std::future::ready(Ok::<_, Infallible>(Response::builder().status(status).body(body).unwrap()))
+        std::future::ready(Ok::<_, !>(Response::builder().status(status).body(body).unwrap()))
     });
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }

@@ -5,7 +5,6 @@
 //! of two masters that are rebuilt apart from each other the later one wins. The random part keeps them apart even then.
 
 use jiff::Timestamp;
-use std::convert::Infallible;
 use std::fmt;
 use std::str::FromStr;
 
@@ -87,10 +86,10 @@ impl fmt::Display for Epoch {
 }
 
 impl FromStr for Epoch {
-    type Err = Infallible;
+    type Err = !;
 
     /// Whatever is no epoch counts as the first one, which every other one comes after.
-    fn from_str(text: &str) -> Result<Self, Infallible> {
+    fn from_str(text: &str) -> Result<Self, !> {
         let mut parts = text.splitn(3, '-');
         let mut next = || parts.next();
         let read = (|| {

@@ -4,7 +4,7 @@ use super::*;
 use crate::dictionary::DICTIONARY;
 use flate2::{Compress, Compression, FlushCompress};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn encoded(frames: &[Frame]) -> BytesMut {
     let (mut encoder, mut out) = (Encoder::new().unwrap(), BytesMut::new());

@@ -168,7 +168,8 @@ fn read(file: &Path, size: u64) -> Result<Specification, String> {
     // Like the engine, this accepts either format under either name.
     let specification: Specification = match serde_json::from_str(text) {
         Ok(specification) => specification,
-        Err(_) => serde_saphyr::from_str(text).map_err(|error| error.without_snippet().to_string())?,
+        Err(_) => serde_saphyr::from_str_with_options(text, serde_saphyr::options! { coerce_quoted_scalars: true })
+            .map_err(|error| error.without_snippet().to_string())?,
     };
     if specification.cdi_version.is_empty() || specification.devices.is_empty() {
         return Err("it needs a cdiVersion and devices".to_owned());

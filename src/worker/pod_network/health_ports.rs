@@ -2,7 +2,6 @@
 //! connection has one answer and a deadline, and their number has a limit.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -156,7 +155,7 @@ async fn accept(listener: &TcpListener, question: Question, health: &watch::Rece
 async fn converse(stream: TcpStream, question: Question, health: watch::Receiver<Health>) -> Result<(), hyper::Error> {
     let service = service_fn(move |request: Request<Incoming>| {
         let answer = health.borrow().answer(question, request.uri().path(), base::clock::now());
-        async move { Ok::<_, Infallible>(response(answer)) }
+        async move { Ok::<_, !>(response(answer)) }
     });
     http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
 }

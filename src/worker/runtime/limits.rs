@@ -54,9 +54,6 @@ pub const PULL_DEADLINE: Duration = Duration::from_secs(3600);
 /// How long a port of a pod may take to accept a connection: it is on this machine, but its program may be busy.
 pub const DIAL_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Most bytes of a terminal's output that are read at once.
-pub const TERMINAL_CHUNK_BYTES: usize = 16 * 1024;
-
 /// How long an ended exec may take to be recorded with its exit code: the engine closes the output first.
 pub const EXIT_CODE_DEADLINE: Duration = Duration::from_secs(15);
 

@@ -1,6 +1,5 @@
 //! Snapshots of this node's local volumes: taken when the API asks for them, and deleted with their VolumeSnapshotContent.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,8 +35,7 @@ pub(crate) async fn keep_snapshots(
     }
     let label = claims::NODE_LABEL.replace('/', "%2F");
     let path = format!("{CONTENTS}?labelSelector={label}%3D{}", context.node);
-    let reflector =
-        Reflector::start((*context.client).clone(), ListWatch { path, floor }, &stopping, Ok::<Value, Infallible>);
+    let reflector = Reflector::start((*context.client).clone(), ListWatch { path, floor }, &stopping, Ok::<Value, !>);
     let (mut changes, mut releases) = (reflector.subscribe(), context.local.releases());
     loop {
         let list = reflector.snapshot();

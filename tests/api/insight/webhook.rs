@@ -1,6 +1,5 @@
 //! An admission webhook on loopback that refuses every pod with its label, and keeps the requests.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use base64::Engine;
@@ -54,10 +53,7 @@ impl Webhook {
     }
 }
 
-async fn deny(
-    request: http::Request<Incoming>,
-    kept: Arc<Mutex<Vec<Value>>>,
-) -> Result<http::Response<String>, Infallible> {
+async fn deny(request: http::Request<Incoming>, kept: Arc<Mutex<Vec<Value>>>) -> Result<http::Response<String>, !> {
     let body = request.into_body().collect().await.expect("a body").to_bytes();
     let request = serde_json::from_slice::<Value>(&body).expect("a review")["request"].take();
     let response = json!({"uid": request["uid"], "allowed": false, "status": {"message": "not signed"}});

@@ -1,7 +1,6 @@
 //! A provider that misbehaves in ways that a real one cannot be told to.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use access_model::login::{Grant, LOGIN, Verifier, loopback_uri};
@@ -70,7 +69,7 @@ impl Provider {
                 }
                 requests.lock().expect("a lock").last.insert(head.uri.path().to_owned(), text);
                 drop(gate.lock().await);
-                if response.body().is_empty() { std::future::pending().await } else { Ok::<_, Infallible>(response) }
+                if response.body().is_empty() { std::future::pending().await } else { Ok::<_, !>(response) }
             }
         });
         runtime.spawn(async move {

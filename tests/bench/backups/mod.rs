@@ -22,7 +22,7 @@ use nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
 use nix::fcntl::posix_fadvise;
 use rand::rngs::SmallRng;
 use rand::seq::index::sample;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 const LARGE_FILE: usize = 256 << 20;
 const SMALL_FILE: usize = 4 << 10;

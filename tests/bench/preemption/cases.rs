@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use harness::{Error, wait};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::manifests::{self, BUDGETS, HOSTNAME, NODES, PODS, PRIORITY_CLASSES};

@@ -1,6 +1,5 @@
 //! A CSI driver whose volume handles are directories, which it bind-mounts.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -48,7 +47,7 @@ impl Drop for Driver {
     }
 }
 
-async fn answer(endpoint: String, request: Request<Incoming>) -> hyper::Result<Response<BoxBody<Bytes, Infallible>>> {
+async fn answer(endpoint: String, request: Request<Incoming>) -> hyper::Result<Response<BoxBody<Bytes, !>>> {
     let (head, body) = request.into_parts();
     let result =
         call(head.uri.path().rsplit('/').next().unwrap(), body.collect().await?.to_bytes().slice(5..), endpoint);

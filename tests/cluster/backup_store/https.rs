@@ -21,7 +21,10 @@ fn server_is_verified_with_the_given_ca() {
         -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
     run(Command::new("openssl").args(request.split(' ')).current_dir(shop.server.file(""))).unwrap();
     let (ca, key) = (shop.server.file("ca.pem"), PrivateKeyDer::from_pem_file(shop.server.file("key.pem")).unwrap());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(identity::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![CertificateDer::from_pem_file(&ca).unwrap()], key).unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());

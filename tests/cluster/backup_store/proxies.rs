@@ -43,7 +43,12 @@ impl Site {
         run(Command::new("openssl").args(request.split(' ')).current_dir(&dir)).unwrap();
         let chain = vec![CertificateDer::from_pem_file(dir.join("ca.pem")).unwrap()];
         let key = PrivateKeyDer::from_pem_file(dir.join("key.pem")).unwrap();
-        let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
+        let config = rustls::ServerConfig::builder_with_provider(identity::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain, key)
+            .unwrap();
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("0.0.0.0:0")).unwrap();
         let url = format!("https://{STORE}:{}", listener.local_addr().unwrap().port());

@@ -87,7 +87,7 @@ impl Pacer {
 
     /// Counts down the polls that are expected to be slow. Returns whether there was one left.
     fn take_expected_slow_poll(&self) -> bool {
-        self.slow_polls.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        self.slow_polls.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Runs the future that produces the next piece of a streamed response. It never takes a permit of `slow_threads`,

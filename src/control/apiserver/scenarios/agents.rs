@@ -1,6 +1,5 @@
 //! Fake node agents: a certificate, an address, and the responses that a test wants.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use hyper::body::Incoming;
@@ -40,7 +39,7 @@ where
 /// Answers the requests of one connection.
 pub(super) async fn answer<F>(stream: handshake::Accepted<TcpStream>, answer: fn(Request<Incoming>) -> F)
 where
-    F: Future<Output = Result<http::Response<Full<Bytes>>, Infallible>> + Send + 'static,
+    F: Future<Output = Result<http::Response<Full<Bytes>>, !>> + Send + 'static,
 {
     let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(answer));
     // Masters close as they like.

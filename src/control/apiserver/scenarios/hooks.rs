@@ -1,7 +1,5 @@
 //! Fake webhooks: HTTPS servers in this process that record reviews and answer them as a test wants.
 
-use std::convert::Infallible;
-
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -56,7 +54,7 @@ impl Hook {
                                 Reply::Hang => std::future::pending().await,
                             };
                             let body = Full::new(Bytes::from(body));
-                            Ok::<_, Infallible>(http::Response::builder().status(code).body(body).unwrap())
+                            Ok::<_, !>(http::Response::builder().status(code).body(body).unwrap())
                         }
                     });
                     // Whoever asked may have given up.

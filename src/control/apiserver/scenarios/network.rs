@@ -181,9 +181,7 @@ async fn oversized_request_is_rejected_over_http1_and_http2() {
 }
 
 /// What the agent says.
-pub(super) async fn agent_answer(
-    mut request: Request<Incoming>,
-) -> Result<http::Response<Full<Bytes>>, std::convert::Infallible> {
+pub(super) async fn agent_answer(mut request: Request<Incoming>) -> Result<http::Response<Full<Bytes>>, !> {
     let asked = request.uri().to_string();
     let answer = http::Response::builder();
     let answer = if asked.starts_with("/containerLogs/d/p/main") {

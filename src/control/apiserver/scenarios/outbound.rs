@@ -108,7 +108,7 @@ pub(super) async fn relay(world: &World, authority: &Authority) {
     agents::register(world, "n1", address).await;
 }
 
-async fn relayed(mut request: Request<Incoming>) -> Result<http::Response<Full<Bytes>>, std::convert::Infallible> {
+async fn relayed(mut request: Request<Incoming>) -> Result<http::Response<Full<Bytes>>, !> {
     let path = request.uri().path().to_owned();
     let said = |code: u16, text: &str| {
         http::Response::builder().status(code).body(Full::new(Bytes::copy_from_slice(text.as_bytes()))).unwrap()

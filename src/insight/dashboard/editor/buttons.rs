@@ -1,7 +1,7 @@
 //! The buttons that open the editor, for callers who may make the change, and those that replace the command of a finding.
 
 use explain::{Finding, Inspector, KubectlCall};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::{Key, Kind};
 use serde_json::json;
 use state::Stored;
@@ -15,11 +15,11 @@ const EDITING_VERBS: [&str; 6] = ["edit", "patch", "annotate", "scale", "rollout
 /// On a page of many kinds, the permission to create one of these stands for all.
 const COMMON_RESOURCES: [&str; 3] = ["deployments.apps", "pods", "configmaps"];
 
-fn button(label: &str, title: &str, proposal: &Proposal) -> Markup {
+fn button(label: &str, title: &str, proposal: &Proposal) -> Html {
     html! { button type="button" data-editor=(json!(proposal)) data-title=(title) { (label) } }
 }
 
-fn edit_button(view: &Inspector<'_>, stored: &Stored, label: &str) -> Option<Markup> {
+fn edit_button(view: &Inspector<'_>, stored: &Stored, label: &str) -> Option<Html> {
     if !view.allows("get", &stored.key, "") || !view.allows("update", &stored.key, "") {
         return None;
     }
@@ -28,7 +28,7 @@ fn edit_button(view: &Inspector<'_>, stored: &Stored, label: &str) -> Option<Mar
     Some(button(label, &format!("Edit {name}"), &Proposal::Edit { target, base: String::new(), text: String::new() }))
 }
 
-fn rollback_button(view: &Inspector<'_>, stored: &Stored) -> Option<Markup> {
+fn rollback_button(view: &Inspector<'_>, stored: &Stored) -> Option<Html> {
     if !action::may_roll_back(view, stored) {
         return None;
     }
@@ -38,7 +38,7 @@ fn rollback_button(view: &Inspector<'_>, stored: &Stored) -> Option<Markup> {
 }
 
 /// The buttons in the heading of an object's page.
-pub(crate) fn object_buttons(view: &Inspector<'_>, route: &Route, stored: &Stored) -> Markup {
+pub(crate) fn object_buttons(view: &Inspector<'_>, route: &Route, stored: &Stored) -> Html {
     html! {
         @if action::has_editor(route) {
             (edit_button(view, stored, "Edit").unwrap_or_default())
@@ -48,14 +48,14 @@ pub(crate) fn object_buttons(view: &Inspector<'_>, route: &Route, stored: &Store
 }
 
 /// The buttons that do what the command of a finding does. Empty if there are none.
-pub(crate) fn fix_buttons(view: &Inspector<'_>, route: &Route, finding: &Finding) -> Markup {
+pub(crate) fn fix_buttons(view: &Inspector<'_>, route: &Route, finding: &Finding) -> Html {
     match finding.command.as_deref().and_then(KubectlCall::parse) {
         Some(call) if action::has_editor(route) => buttons_for_call(view, &call).unwrap_or_default(),
-        _ => Markup::default(),
+        _ => Html::default(),
     }
 }
 
-fn buttons_for_call(view: &Inspector<'_>, call: &KubectlCall<'_>) -> Option<Markup> {
+fn buttons_for_call(view: &Inspector<'_>, call: &KubectlCall<'_>) -> Option<Html> {
     if call.verb == "logs" {
         let pod = &explain::resolve(view, call.object, call.namespace).ok()?.key;
         if pod.resource.as_str() != "pods" || !view.allows("get", pod, "log") {
@@ -88,10 +88,10 @@ fn buttons_for_call(view: &Inspector<'_>, call: &KubectlCall<'_>) -> Option<Mark
 }
 
 /// The button in the heading of the page of workloads, of all kinds, or of one kind. Empty on other pages.
-pub(crate) fn create_button(view: &Inspector<'_>, route: &Route) -> Markup {
+pub(crate) fn create_button(view: &Inspector<'_>, route: &Route) -> Html {
     let is_list = matches!(route.page, Page::Workloads | Page::Objects) && route.resource != "events";
     if !is_list || !action::has_editor(route) {
-        return Markup::default();
+        return Html::default();
     }
     let kind = view.kind(&route.resource.as_str().into());
     let is_allowed_in = |namespace: &str| match kind {
@@ -104,7 +104,7 @@ pub(crate) fn create_button(view: &Inspector<'_>, route: &Route) -> Markup {
         candidates.extend(view.namespaces().iter().map(ToString::to_string));
     }
     let Some(namespace) = candidates.into_iter().find(|namespace| is_allowed_in(namespace)) else {
-        return Markup::default();
+        return Html::default();
     };
     let text = kind.map(|kind| skeleton(kind, "example")).unwrap_or_default();
     button("Create", "Create objects", &Proposal::Create { namespace, text })

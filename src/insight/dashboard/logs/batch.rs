@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::log_text;
 use regex::Regex;
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ impl Batch {
         self.problems.insert(pod.to_owned(), log_text::one_line(reason));
     }
 
-    pub(super) fn lines(&self) -> Markup {
+    pub(super) fn lines(&self) -> Html {
         html! { @for (position, line) in &self.found.lines { (line.render(position, self.search.as_ref())) } }
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::log_text;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -85,7 +85,7 @@ impl Line {
         }
     }
 
-    pub fn render(&self, position: &Position, search: Option<&Regex>) -> Markup {
+    pub fn render(&self, position: &Position, search: Option<&Regex>) -> Html {
         let time = Timestamp::from_nanosecond(position.time.into()).unwrap_or_default();
         let color = POD_COLORS[position.pod.bytes().map(usize::from).sum::<usize>() % POD_COLORS.len()];
         html! {
@@ -107,7 +107,7 @@ impl Line {
 }
 
 /// A program's output with its styles, and with the matches of a search marked. Each line begins without a style.
-fn colored(output: &str, search: Option<&Regex>) -> Markup {
+fn colored(output: &str, search: Option<&Regex>) -> Html {
     let log_text::StyledText { text, mut styles } = log_text::with_styles(output);
     if let Some(first_omitted) = styles.get_mut(CHANGES_MAX) {
         first_omitted.1 = "0";
@@ -153,14 +153,14 @@ mod tests {
     fn styles_and_matches_become_elements_and_markup_stays_text() {
         let search = Regex::new("O <").unwrap();
         assert_eq!(
-            colored("\x1b[1;32mINFO\x1b[0m <b>ü\u{202e}\x1b]8;;javascript:x\x07", Some(&search)).0,
+            colored("\x1b[1;32mINFO\x1b[0m <b>ü\u{202e}\x1b]8;;javascript:x\x07", Some(&search)).into_string(),
             r#"<span class="green bold">INF</span><mark>O</mark><mark> &lt;</mark>b&gt;ü"#
         );
     }
 
     #[test]
     fn line_with_countless_styles_keeps_its_text_in_few_elements() {
-        let html = colored(&"\x1b[31mx".repeat(2000), None).0;
+        let html = colored(&"\x1b[31mx".repeat(2000), None).into_string();
         assert_eq!(html.matches("<span").count(), CHANGES_MAX);
         assert_eq!(html.matches('x').count(), 2000);
     }

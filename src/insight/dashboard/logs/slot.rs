@@ -1,6 +1,6 @@
 //! The place of a log in a master's page, and the HTML that the dashboard's server puts there.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::batch::Batch;
 use super::query::SEARCH_CHARACTERS_MAX;
@@ -26,7 +26,7 @@ impl LogSlot {
         }
     }
 
-    pub(crate) fn placeholder(self, container: &str) -> Markup {
+    pub(crate) fn placeholder(self, container: &str) -> Html {
         html! { div data-slot=(self.name()) data-container=(container) {} }
     }
 

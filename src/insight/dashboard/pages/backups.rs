@@ -4,13 +4,13 @@
 use backup_model::Summary;
 use explain::Inspector;
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 
 use crate::route::Route;
 use crate::widgets::{Tone, empty, link_if_readable, list_heading, no_match, paged, pill, prose};
 
-pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Markup {
+pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Html {
     let heading = list_heading(view, route, "Backups", true);
     let Some(store) = explain::backups::overview(view) else {
         let remedy = "The command barque backup enable protects the cluster's state and every claim.";
@@ -49,7 +49,7 @@ fn matches_filters(summary: &Summary, route: &Route, now: Timestamp) -> bool {
     route.search.split_whitespace().all(|word| text.contains(word))
 }
 
-fn row(view: &Inspector<'_>, summary: &Summary) -> Markup {
+fn row(view: &Inspector<'_>, summary: &Summary) -> Html {
     let subject = &summary.subject;
     let [name, values @ .., status] = summary.cells(view.now);
     let value_titles = &Summary::COLUMNS[1..];

@@ -2,7 +2,7 @@
 
 use explain::Inspector;
 use explain::history::{CHANGES_MAX, Change, Query, Verb, history_where};
-use maud::{Markup, html};
+use maud::{Html, html};
 use state::journal::Entry;
 
 use crate::route::Route;
@@ -10,7 +10,7 @@ use crate::widgets::{Tone, chip, diff, empty, list_heading, paged};
 use crate::{action, list};
 
 /// The page of all changes.
-pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Markup {
+pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Html {
     let query = Query { namespace: Some(route.namespace.clone()), limit: CHANGES_MAX, ..Query::default() };
     let matches = |entry: &Entry| {
         let verb = match entry.verb {
@@ -27,7 +27,7 @@ pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Markup {
 }
 
 /// The content of a card of changes.
-pub(super) fn render(view: &Inspector<'_>, route: &Route, query: &Query, is_wanted: &dyn Fn(&Entry) -> bool) -> Markup {
+pub(super) fn render(view: &Inspector<'_>, route: &Route, query: &Query, is_wanted: &dyn Fn(&Entry) -> bool) -> Html {
     let history = match history_where(view, query, is_wanted) {
         Ok(history) => history,
         Err(status) if status.code == 403 => return empty(Tone::Neutral, "Changes are hidden", &status.message),

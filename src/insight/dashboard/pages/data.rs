@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use explain::Inspector;
 use explain::text::{counted, printable, shortened};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::Status;
 use serde::{Deserialize, Serialize};
 use state::Stored;
@@ -45,7 +45,7 @@ enum Entry<'a> {
     Binary(usize),
 }
 
-pub(super) fn of_config_map(route: &Route, stored: &Stored) -> Result<Markup, Status> {
+pub(super) fn of_config_map(route: &Route, stored: &Stored) -> Result<Html, Status> {
     let map = stored.typed::<ConfigMap>().map_err(Status::internal)?;
     let mut entries = BTreeMap::new();
     entries.extend(map.data.iter().flatten().map(|(key, text)| (key.as_str(), Entry::Text(text))));
@@ -73,7 +73,7 @@ pub(super) fn of_config_map(route: &Route, stored: &Stored) -> Result<Markup, St
     Ok(card(route, keys, &row, None))
 }
 
-pub(super) fn of_secret(view: &Inspector<'_>, route: &Route, stored: &Stored) -> Result<Markup, Status> {
+pub(super) fn of_secret(view: &Inspector<'_>, route: &Route, stored: &Stored) -> Result<Html, Status> {
     // Not `typed`, which would keep the decrypted Secret in memory. The error of a decoder could quote a value.
     let secret = stored.decode::<Secret>().map_err(|_| Status::internal("failed to decode the Secret"))?;
     let keys: Vec<&str> = secret.data.iter().flatten().map(|(key, _)| key.as_str()).collect();
@@ -103,7 +103,7 @@ pub(super) fn of_secret(view: &Inspector<'_>, route: &Route, stored: &Stored) ->
     Ok(card(route, keys, &row, Some(note)))
 }
 
-fn card(route: &Route, mut keys: Vec<&str>, row: &dyn Fn(&str) -> Markup, note: Option<&str>) -> Markup {
+fn card(route: &Route, mut keys: Vec<&str>, row: &dyn Fn(&str) -> Html, note: Option<&str>) -> Html {
     let count = keys.len();
     keys.retain(|key| list::has_words(&route.search, &[*key]));
     let (shown, pager) = paged(route, &keys);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use explain::text::{counted, shortened};
 use explain::{Inspector, Lookup};
 use k8s_openapi::api::core::v1::{ConfigMap, EnvFromSource, EnvVar, Pod, Secret};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::Key;
 use state::Stored;
 
@@ -34,7 +34,7 @@ type Entries = Result<BTreeMap<String, Content>, &'static str>;
 
 struct Variable {
     content: Content,
-    source: Markup,
+    source: Html,
 }
 
 /// Resolves the variables of one pod, within the limits.
@@ -66,7 +66,7 @@ impl Resolver<'_, '_> {
     }
 
     /// A ConfigMap or Secret, as a link if the caller can open it.
-    fn name(&self, key: &Key) -> Markup {
+    fn name(&self, key: &Key) -> Html {
         let is_readable = self.view.lookup(key).found().is_some();
         html! { (self.view.name(key).kind) " " @if is_readable { (link(key)) } @else { (key.name) } }
     }
@@ -81,7 +81,7 @@ impl Resolver<'_, '_> {
     }
 
     fn variable(&mut self, variable: &EnvVar) -> Variable {
-        let at_start = |source: Markup| Variable { content: Content::Remark("set when the container starts"), source };
+        let at_start = |source: Html| Variable { content: Content::Remark("set when the container starts"), source };
         if let Some(from) = &variable.value_from {
             if let Some(selector) = &from.config_map_key_ref {
                 return self.key_of("configmaps", &selector.name, &selector.key);
@@ -160,7 +160,7 @@ fn decode(stored: &Stored) -> Option<BTreeMap<String, Content>> {
 }
 
 /// The card of a pod's variables; nothing if it declares none.
-pub(super) fn card(view: &Inspector<'_>, namespace: &str, pod: &Pod) -> Markup {
+pub(super) fn card(view: &Inspector<'_>, namespace: &str, pod: &Pod) -> Html {
     let Some(spec) = &pod.spec else { return html! {} };
     let declared = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let declared = declared.map(|one| (&one.name, &one.env, &one.env_from));
@@ -196,7 +196,7 @@ pub(super) fn card(view: &Inspector<'_>, namespace: &str, pod: &Pod) -> Markup {
     }
 }
 
-fn row(name: &str, variable: &Variable) -> Markup {
+fn row(name: &str, variable: &Variable) -> Html {
     html! {
         tr {
             td { code { (name) } }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use explain::Inspector;
 use explain::summaries::Event;
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 use state::Stored;
 
@@ -35,7 +35,7 @@ fn occurrence(stored: &Stored) -> Arc<Occurrence> {
 }
 
 /// The list of Events.
-pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Markup {
+pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Html {
     let route = &route.sorted_by_default("Last seen");
     let mut all = view.list("events", &route.namespace);
     all.retain(|one| {
@@ -73,7 +73,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Markup {
 }
 
 /// The object that an event is about.
-fn subject(view: &Inspector<'_>, event: &Stored) -> Markup {
+fn subject(view: &Inspector<'_>, event: &Stored) -> Html {
     let [version, kind, namespace, name] =
         ["apiVersion", "kind", "namespace", "name"].map(|field| event.meta().field(&format!("involvedObject.{field}")));
     let key = view.key_of(if version.is_empty() { "v1" } else { version }, kind, namespace, name);
@@ -83,7 +83,7 @@ fn subject(view: &Inspector<'_>, event: &Stored) -> Markup {
     }
 }
 
-fn cells(view: &Inspector<'_>, event: &Event, subject: Option<Markup>) -> Markup {
+fn cells(view: &Inspector<'_>, event: &Event, subject: Option<Html>) -> Html {
     html! {
         td { (pill(if event.r#type == "Warning" { Tone::Warning } else { Tone::Neutral }, &event.reason)) }
         @if let Some(subject) = subject { td.subject { (subject) } }
@@ -94,7 +94,7 @@ fn cells(view: &Inspector<'_>, event: &Event, subject: Option<Markup>) -> Markup
 }
 
 /// The newest events of an object; `None` if it has none.
-fn table(view: &Inspector<'_>, stored: &Stored, most: usize) -> Option<Markup> {
+fn table(view: &Inspector<'_>, stored: &Stored, most: usize) -> Option<Html> {
     let mut events = view.events(&stored.key);
     events.compact_sort_by_key(|event| Reverse(event.time()));
     (!events.is_empty()).then(|| {
@@ -108,7 +108,7 @@ fn table(view: &Inspector<'_>, stored: &Stored, most: usize) -> Option<Markup> {
 }
 
 /// The tab of an object's events.
-pub(super) fn tab(view: &Inspector<'_>, stored: &Stored) -> Markup {
+pub(super) fn tab(view: &Inspector<'_>, stored: &Stored) -> Html {
     // The events of cluster-wide objects are in the namespace `default`.
     let namespace: &str = if stored.key.namespace.is_empty() { "default" } else { &stored.key.namespace };
     if !view.may_list("events", namespace) {
@@ -121,7 +121,7 @@ pub(super) fn tab(view: &Inspector<'_>, stored: &Stored) -> Markup {
 }
 
 /// The card of an object's summary.
-pub(super) fn recent(view: &Inspector<'_>, stored: &Stored) -> Markup {
+pub(super) fn recent(view: &Inspector<'_>, stored: &Stored) -> Html {
     html! {
         @if let Some(table) = table(view, stored, RECENT) {
             section.card data-key="events" {

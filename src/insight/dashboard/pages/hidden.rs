@@ -2,14 +2,14 @@
 
 use explain::Inspector;
 use explain::summaries::Workload;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::objects::plural_title;
 use crate::route::{Page, Route};
 use crate::widgets::{Tone, empty, list_heading};
 
 /// The page for a route whose list is hidden; `None` for any other route.
-pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Option<Markup> {
+pub(super) fn page(view: &Inspector<'_>, route: &Route) -> Option<Html> {
     let resource = match route.page {
         Page::Workloads if Workload::RESOURCES.iter().any(|resource| may_list_any(view, route, resource)) => {
             return None;

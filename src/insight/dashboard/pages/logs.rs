@@ -7,7 +7,7 @@ use explain::Inspector;
 use explain::summaries::Workload;
 use explain::text::counted;
 use k8s_openapi::api::core::v1::Pod;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::{CompactSort, Key};
 use state::Stored;
 
@@ -43,7 +43,7 @@ fn owners_of_pods(route: &Route) -> Option<&'static str> {
     }
 }
 
-pub(super) fn tab<'a>(view: &Inspector<'a>, route: &Route, stored: &'a Stored) -> Markup {
+pub(super) fn tab<'a>(view: &Inspector<'a>, route: &Route, stored: &'a Stored) -> Html {
     if route.resource == "pods" {
         let pods = [stored.typed::<Pod>().unwrap_or_default()];
         let named = containers::all(&pods[0]).into_iter().map(|one| one.name).find(|name| *name == route.container);
@@ -97,7 +97,7 @@ fn pods_of<'a>(view: &Inspector<'a>, route: &Route, workload: &'a Stored) -> Vec
 }
 
 /// The choice of a container and of its instance.
-fn toolbar(route: &Route, stored: &Stored, pods: &[Arc<Pod>], chosen: &str) -> Markup {
+fn toolbar(route: &Route, stored: &Stored, pods: &[Arc<Pod>], chosen: &str) -> Html {
     // Each container once, in its worst condition.
     let mut all: Vec<(&str, (Tone, &str))> = Vec::new();
     for container in pods.iter().flat_map(|pod| containers::all(pod)) {

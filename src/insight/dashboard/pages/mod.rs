@@ -21,7 +21,7 @@ mod workloads;
 use ::objects::Status;
 use explain::Inspector;
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::route::{Page, Route};
 use crate::usage::{History, Samples};
@@ -66,7 +66,7 @@ pub fn page(view: &Inspector<'_>, route: &Route, surroundings: &Surroundings<'_>
     Ok(page.into_string())
 }
 
-fn content(view: &Inspector<'_>, route: &Route, surroundings: &Surroundings<'_>) -> Result<Markup, Status> {
+fn content(view: &Inspector<'_>, route: &Route, surroundings: &Surroundings<'_>) -> Result<Html, Status> {
     let Surroundings { samples, history, volumes, .. } = surroundings;
     Ok(match route.page {
         Page::Overview => overview::render(view, route)?,

@@ -1,7 +1,7 @@
 //! The choice of a namespace, and the list of namespaces for a caller who may not list them all.
 
 use explain::Inspector;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::Status;
 
 use crate::route::{Page, Route};
@@ -21,7 +21,7 @@ pub(super) fn with_valid_choice(view: &Inspector<'_>, route: &Route) -> Route {
 }
 
 /// The caller's namespaces. A namespace that they may not get is only named.
-pub(super) fn own(view: &Inspector<'_>, route: &Route, history: &History) -> Result<Markup, Status> {
+pub(super) fn own(view: &Inspector<'_>, route: &Route, history: &History) -> Result<Html, Status> {
     let kind = view.kind(&"namespaces".into()).ok_or_else(|| route.unknown_resource())?;
     let mut readable = Vec::new();
     let mut unreadable = Vec::new();

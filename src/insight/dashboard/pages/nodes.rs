@@ -3,7 +3,7 @@
 use explain::Inspector;
 use explain::summaries::{self, Basic, Node};
 use k8s_openapi::api::core::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::pod_phase;
 use placement::Amounts;
 use state::{Stored, Term};
@@ -60,7 +60,7 @@ fn requested(pods: &[&Stored], metric: Metric) -> i64 {
     pods.iter().map(|pod| pod.summary(Requests::of)).map(|one| metric.pick(one.0, one.1)).fold(0, i64::saturating_add)
 }
 
-pub(super) fn render(view: &Inspector<'_>, route: &Route, samples: &Samples, history: &History) -> Markup {
+pub(super) fn render(view: &Inspector<'_>, route: &Route, samples: &Samples, history: &History) -> Html {
     let route = &route.sorted_by_default("Status");
     let mut nodes = view.list("nodes", "");
     nodes.retain(|node| {
@@ -102,7 +102,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route, samples: &Samples, his
 }
 
 /// How much of a node is used and requested, as a bar and in words.
-fn allocation(node: &Stored, pods: Option<&[&Stored]>, metric: Metric, used: Option<i64>) -> Markup {
+fn allocation(node: &Stored, pods: Option<&[&Stored]>, metric: Metric, used: Option<i64>) -> Html {
     let (machine, requested) = (node.summary(Machine::of), pods.map(|pods| requested(pods, metric)));
     let all = metric.pick(machine.allocatable.cpu_milli, machine.allocatable.memory);
     html! {
@@ -116,12 +116,12 @@ fn allocation(node: &Stored, pods: Option<&[&Stored]>, metric: Metric, used: Opt
 }
 
 /// The entries for the details of a node's page.
-pub(super) fn capacity<'a>(view: &Inspector<'a>, node: &'a Stored) -> Markup {
+pub(super) fn capacity<'a>(view: &Inspector<'a>, node: &'a Stored) -> Html {
     let pods = active_pods(view, node);
     html! { @for metric in Metric::ALL { dt { (metric.title()) } dd { (allocation(node, pods.as_deref(), metric, None)) } } }
 }
 
-fn row<'a>(view: &Inspector<'a>, node: &'a Stored, samples: &Samples, history: &History) -> Markup {
+fn row<'a>(view: &Inspector<'a>, node: &'a Stored, samples: &Samples, history: &History) -> Html {
     let (machine, (tone, state), pods) = (node.summary(Machine::of), status(node), active_pods(view, node));
     html! {
         tr data-key=(node.meta().uid) {

@@ -3,7 +3,7 @@
 use explain::history::Query;
 use explain::summaries::{self, Basic};
 use explain::{Inspector, Question, diff};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::{Kind, Status};
 use serde_json::Value;
 use state::Stored;
@@ -13,7 +13,7 @@ use crate::editor::{fix_buttons, object_buttons};
 use crate::route::{Page, Route, Tab};
 use crate::usage::{History, Samples};
 use crate::volume_usage::VolumeReports;
-use crate::widgets::{finding_with_buttons, link, pill, unchecked};
+use crate::widgets::{finding_with_buttons, is_empty, link, pill, unchecked};
 use crate::{action, graph, table, tree};
 
 pub(super) fn render(
@@ -22,7 +22,7 @@ pub(super) fn render(
     samples: &Samples,
     history: &History,
     reports: &VolumeReports,
-) -> Result<Markup, Status> {
+) -> Result<Html, Status> {
     let kind = view.kind(&route.resource.as_str().into()).ok_or_else(|| route.unknown_resource())?;
     // The dot keeps a core kind apart from a custom one of the same name.
     let object = format!("{}.{}/{}", kind.plural, kind.group, route.name);
@@ -77,7 +77,7 @@ pub(super) fn render(
     })
 }
 
-fn diagnosis(view: &Inspector<'_>, route: &Route, question: &Question) -> Result<Markup, Status> {
+fn diagnosis(view: &Inspector<'_>, route: &Route, question: &Question) -> Result<Html, Status> {
     let report = explain::why(view, question)?;
     Ok(html! {
         section.card {
@@ -96,16 +96,16 @@ fn diagnosis(view: &Inspector<'_>, route: &Route, question: &Question) -> Result
     })
 }
 
-fn related<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Markup {
+fn related<'a>(view: &Inspector<'a>, stored: &'a Stored) -> Html {
     let items = tree::branches(view, stored);
     html! {
-        @if !items.0.is_empty() {
+        @if !is_empty(&items) {
             section.card data-key="related" { header { h2 { "Related objects" } } ul.tree.flat { (items) } }
         }
     }
 }
 
-fn details(view: &Inspector<'_>, kind: &Kind, stored: &Stored) -> Result<Markup, Status> {
+fn details(view: &Inspector<'_>, kind: &Kind, stored: &Stored) -> Result<Html, Status> {
     let basic = summaries::of::<Basic>(stored);
     let annotations = shown(stored)?["metadata"]["annotations"].take();
     let mut annotations: Vec<(&String, &Value)> = annotations.as_object().into_iter().flatten().collect();
@@ -155,7 +155,7 @@ fn shown(stored: &Stored) -> Result<Value, Status> {
     Ok(value)
 }
 
-fn manifest(stored: &Stored) -> Result<Markup, Status> {
+fn manifest(stored: &Stored) -> Result<Html, Status> {
     let yaml = diff::yaml(&shown(stored)?);
     let is_key = |text: &str| !text.trim_start_matches([' ', '-']).contains([' ', '"', '{']);
     Ok(html! {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use explain::Inspector;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::Status;
 
 use crate::route::Route;
@@ -11,7 +11,7 @@ use crate::table;
 use crate::usage::History;
 use crate::widgets::{Tone, empty, list_heading};
 
-pub(super) fn render(view: &Inspector<'_>, route: &Route, history: &History) -> Result<Markup, Status> {
+pub(super) fn render(view: &Inspector<'_>, route: &Route, history: &History) -> Result<Html, Status> {
     if route.resource.is_empty() {
         return Ok(kinds(view, route));
     }
@@ -35,7 +35,7 @@ pub(super) fn plural_title(kind: &str, plural: &str) -> String {
     plural.chars().zip(capitals).map(letter).collect()
 }
 
-fn kinds(view: &Inspector<'_>, route: &Route) -> Markup {
+fn kinds(view: &Inspector<'_>, route: &Route) -> Html {
     let mut groups = BTreeMap::<&str, BTreeMap<&str, (String, usize)>>::new();
     for kind in view.kinds().filter(|kind| kind.namespaced || route.namespace.is_empty()) {
         let resource = kind.resource().to_string();

@@ -4,7 +4,7 @@ use explain::history::Query;
 use explain::summaries::{self, Node, PodHealth, Workload};
 use explain::text::counted;
 use explain::{Inspector, Question};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::Status;
 
 use super::{changes, hidden, workloads};
@@ -16,7 +16,7 @@ use crate::widgets::{Tone, empty, finding_with_buttons, namespace_selector, tile
 const UNFOLDED: usize = 2;
 const RECENT_CHANGES: usize = 6;
 
-pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Result<Markup, Status> {
+pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Result<Html, Status> {
     let namespace = &route.namespace;
     let heading = html! { header.heading { h1 { "Overview" } (namespace_selector(view, route)) } };
     let report = match explain::why(view, &Question { namespace: Some(namespace.clone()), ..Question::default() }) {
@@ -88,7 +88,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Result<Markup, Stat
     })
 }
 
-fn no_problems(namespace: &str) -> Markup {
+fn no_problems(namespace: &str) -> Html {
     if namespace.is_empty() {
         let detail = "A problem appears here with its cause and its fix.";
         return empty(Tone::Good, "No problems with workloads or nodes", detail);

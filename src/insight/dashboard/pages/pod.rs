@@ -3,7 +3,7 @@
 use explain::Inspector;
 use explain::text::quoted;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::log_text;
 use placement::Amounts;
 use state::Stored;
@@ -15,7 +15,7 @@ use crate::route::Route;
 use crate::usage::{Metric, Samples};
 use crate::widgets::{meter, pill};
 
-pub(super) fn summary(view: &Inspector<'_>, route: &Route, stored: &Stored, samples: &Samples) -> Markup {
+pub(super) fn summary(view: &Inspector<'_>, route: &Route, stored: &Stored, samples: &Samples) -> Html {
     let (pod, may_read_logs) = (stored.typed::<Pod>().unwrap_or_default(), view.allows("get", &stored.key, "log"));
     let failing =
         containers::failing(&pod, view.now).filter(|(_, trouble)| may_read_logs && *trouble != Trouble::CannotStart);
@@ -63,7 +63,7 @@ pub(super) fn summary(view: &Inspector<'_>, route: &Route, stored: &Stored, samp
 }
 
 /// The dashboard has no terminal, so it offers the command that opens one.
-fn shell(pod: &Stored, container: &str) -> Markup {
+fn shell(pod: &Stored, container: &str) -> Html {
     let [namespace, name, container] = [&*pod.key.namespace, &*pod.key.name, container].map(quoted);
     let command = format!("kubectl exec -it -n {namespace} {name} -c {container} -- sh");
     html! {
@@ -74,7 +74,7 @@ fn shell(pod: &Stored, container: &str) -> Markup {
     }
 }
 
-fn facts(view: &Inspector<'_>, container: &Container<'_>) -> Markup {
+fn facts(view: &Inspector<'_>, container: &Container<'_>) -> Html {
     let ports = container.spec.and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
     let started = container.state().and_then(|state| state.running.as_ref()?.started_at.as_ref());
     let restarts = container.status.map_or(0, |status| status.restart_count);
@@ -97,7 +97,7 @@ fn facts(view: &Inspector<'_>, container: &Container<'_>) -> Markup {
     }
 }
 
-fn port(port: &ContainerPort) -> Markup {
+fn port(port: &ContainerPort) -> Html {
     html! {
         span.chip {
             @if let Some(name) = &port.name { span.kind { (name) } " " }
@@ -108,7 +108,7 @@ fn port(port: &ContainerPort) -> Markup {
 }
 
 /// What a container uses, requests and is limited to; nothing if none of these is known.
-fn usage(container: &Container<'_>, metric: Metric, samples: &Samples) -> Markup {
+fn usage(container: &Container<'_>, metric: Metric, samples: &Samples) -> Html {
     let resources = container.spec.and_then(|spec| spec.resources.as_ref());
     let lists = [resources.and_then(|all| all.requests.as_ref()), resources.and_then(|all| all.limits.as_ref())];
     let [request, limit] =

@@ -3,7 +3,7 @@
 use explain::Inspector;
 use explain::summaries::PodHealth;
 use k8s_openapi::api::core::v1::Service;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 use objects::selector::Labels;
 use serde_json::json;
@@ -14,12 +14,12 @@ use crate::usage::History;
 use crate::widgets::search_field;
 use crate::{table, tree};
 
-pub(super) fn of_node<'a>(view: &Inspector<'a>, route: &Route, history: &History, node: &'a Stored) -> Markup {
+pub(super) fn of_node<'a>(view: &Inspector<'a>, route: &Route, history: &History, node: &'a Stored) -> Html {
     let none = if view.may_list("pods", "") { "It has no pods." } else { "It has no pods that you may list." };
     card(view, route, history, view.find(Term::node(&node.key.name)), "Node", none)
 }
 
-pub(super) fn of_service(view: &Inspector<'_>, route: &Route, history: &History, service: &Stored) -> Markup {
+pub(super) fn of_service(view: &Inspector<'_>, route: &Route, history: &History, service: &Stored) -> Html {
     let spec = service.decode::<Service>().ok().and_then(|service| service.spec).unwrap_or_default();
     let labels = spec.selector.filter(|labels| !labels.is_empty() && spec.type_.as_deref() != Some("ExternalName"));
     let namespace = &service.key.namespace;
@@ -41,7 +41,7 @@ fn card(
     mut pods: Vec<&Stored>,
     omitted: &str,
     none: &str,
-) -> Markup {
+) -> Html {
     let Some(kind) = view.kind(&"pods".into()).filter(|_| !pods.is_empty()) else {
         return html! { section.card data-key="pods" { header { h2 { "Pods" } } p.fields.muted { (none) } } };
     };

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use explain::Inspector;
 use explain::summaries::{self, Basic};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::{CompactSort, Key, Resource};
 use state::Stored;
 
@@ -97,7 +97,7 @@ impl<'a> Results<'a> {
     }
 }
 
-pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Markup {
+pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Html {
     html! {
         header.heading { h1 { "Search" } }
         @if route.search.is_empty() {
@@ -108,7 +108,7 @@ pub(super) fn render(view: &Inspector<'_>, route: &Route) -> Markup {
     }
 }
 
-pub(crate) fn results(view: &Inspector<'_>, route: &Route, steps_max: usize) -> Markup {
+pub(crate) fn results(view: &Inspector<'_>, route: &Route, steps_max: usize) -> Html {
     let Results { best, count, stopped_at } = search(view, route, steps_max);
     let found: Vec<&Stored> = best.into_sorted_vec().iter().filter_map(|one| view.lookup(one.key).found()).collect();
     let (shown, pager) = paged(route, &found);
@@ -137,7 +137,7 @@ pub(crate) fn results(view: &Inspector<'_>, route: &Route, steps_max: usize) -> 
     }
 }
 
-fn row(view: &Inspector<'_>, stored: &Stored) -> Markup {
+fn row(view: &Inspector<'_>, stored: &Stored) -> Html {
     let key = &stored.key;
     html! {
         tr data-key=(stored.meta().uid) {

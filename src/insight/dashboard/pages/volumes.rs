@@ -1,7 +1,7 @@
 //! The copies of each claim's volume, and how full it is.
 
 use explain::Inspector;
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::{CompactSort, Key};
 use placement::claims::{Copies, Health};
 use state::Stored;
@@ -12,7 +12,7 @@ use crate::widgets::{Tone, link_if_readable, list_heading, no_match, paged, pill
 
 const CLAIMS: &str = "persistentvolumeclaims";
 
-pub(super) fn page(view: &Inspector<'_>, route: &Route, reports: &VolumeReports) -> Markup {
+pub(super) fn page(view: &Inspector<'_>, route: &Route, reports: &VolumeReports) -> Html {
     let mut rows = explain::volumes::visible(view);
     rows.retain(|one| {
         (route.namespace.is_empty() || route.namespace == one.namespace)
@@ -36,7 +36,7 @@ pub(super) fn page(view: &Inspector<'_>, route: &Route, reports: &VolumeReports)
 }
 
 /// The card of a claim's page.
-pub(super) fn usage_card(view: &Inspector<'_>, reports: &VolumeReports, claim: &Stored) -> Markup {
+pub(super) fn usage_card(view: &Inspector<'_>, reports: &VolumeReports, claim: &Stored) -> Html {
     html! {
         section.card data-key="space" {
             header { h2 { "Usage" } }
@@ -45,7 +45,7 @@ pub(super) fn usage_card(view: &Inspector<'_>, reports: &VolumeReports, claim: &
     }
 }
 
-fn row(view: &Inspector<'_>, one: &Copies, usage: Markup) -> Markup {
+fn row(view: &Inspector<'_>, one: &Copies, usage: Html) -> Html {
     let [_, values @ .., health] = one.cells();
     let tone = match one.health {
         Health::Local | Health::Syncing => Tone::Neutral,

@@ -2,7 +2,7 @@
 
 use explain::Inspector;
 use explain::summaries::{self, Basic, Workload};
-use maud::{Markup, html};
+use maud::{Html, html};
 use objects::CompactSort;
 use state::Stored;
 
@@ -20,7 +20,7 @@ pub(super) fn roots<'a>(view: &Inspector<'a>, resources: &[&str], namespace: &st
     roots
 }
 
-pub(super) fn render(view: &Inspector<'_>, route: &Route, history: &History) -> Markup {
+pub(super) fn render(view: &Inspector<'_>, route: &Route, history: &History) -> Html {
     let route = &route.sorted_by_default("Status");
     let roots = roots(view, &[&Workload::RESOURCES[..], &["pods"]].concat(), &route.namespace);
     let mut all: Vec<&Stored> = roots.into_iter().map(|(_, one)| one).collect();

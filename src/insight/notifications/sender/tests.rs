@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use notification_model::Overview;
 use objects::records::level;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use state::Origin;
 use store::Store;

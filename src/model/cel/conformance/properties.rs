@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 use crate::{Bindings, Budget, Environment, Error, PER_CALL_LIMIT, Type, Value, schema_decl_type};

@@ -256,7 +256,7 @@ fn warn(warnings: &mut Vec<String>, service: &Value) {
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     let spec = &service["spec"];
     let (headless, named) = (spec["clusterIP"] == "None", spec["type"] == "ExternalName");
-    let mut warn = |is_so: bool, words: &str| warnings.extend(Some(words.to_owned()).filter(|_| is_so));
+    let mut warn = |is_so: bool, words: &str| warnings.extend(is_so.then(|| words.to_owned()));
     let hints = format!("annotation {HINTS} is deprecated, please use service.kubernetes.io/topology-mode instead");
     warn(!service["metadata"]["annotations"][HINTS].is_null(), &hints);
     let has = |field: &str| !is_empty(&spec[field]);

@@ -201,11 +201,11 @@ impl Reader {
     /// Handles one event. Returns the document when it is complete.
     fn take(&mut self, event: Event<'_>) -> Result<Option<Value>, String> {
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 // Empty for a tag that is not YAML's own.
                 let tag = tag.as_deref().map(|tag| tag.suffix_in_namespace(TAGS).unwrap_or_default());
                 let tag = tag.as_deref();
-                let plain = style == ScalarStyle::Plain;
+                let plain = matches!(style, ScalarStyle::Plain { .. });
                 if self.wants_key() && plain && text == MERGE && tag.is_none_or(|tag| tag == "merge") {
                     self.key(Key::Merge);
                     return Ok(None);
@@ -220,7 +220,7 @@ impl Reader {
                 }
                 self.value(anchor, word.value()?)
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let Anchored { value, extent } =
                     self.anchors.get(&anchor).ok_or("an anchor's value contains itself")?;
                 if self.open.len() + extent.depth > DEPTH_MAX {
@@ -236,11 +236,11 @@ impl Reader {
                 }
                 self.value(0, value)
             }
-            Event::SequenceStart(_, anchor, _) => self.begin(anchor, Inside::List(Vec::new())),
-            Event::MappingStart(_, anchor, _) => {
-                self.begin(anchor, Inside::Map { map: Map::new(), key: None, merged: BTreeSet::new() })
+            Event::SequenceStart { anchor_id, .. } => self.begin(anchor_id, Inside::List(Vec::new())),
+            Event::MappingStart { anchor_id, .. } => {
+                self.begin(anchor_id, Inside::Map { map: Map::new(), key: None, merged: BTreeSet::new() })
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(Open { anchor, line, inside }) = self.open.pop() else { return Ok(None) };
                 self.line = line;
                 match inside {

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use objects::kind;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;

@@ -175,8 +175,8 @@ pub struct TimersFile {
 impl TimersFile {
     /// Reads the value of `barque up --timers`.
     pub fn from_flag(text: &str) -> Result<Self, Error> {
-        let timers: Self = serde_saphyr::from_str(text)
-            .map_err(|error| Error::Invalid(format!("failed to parse --timers: {error}")))?;
+        let timers: Self =
+            configuration::parse(text).map_err(|error| Error::Invalid(format!("failed to parse --timers: {error}")))?;
         timers.check()?;
         Ok(timers)
     }

@@ -1,6 +1,5 @@
 //! Starts and stops the hollow nodes of one process.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -136,7 +135,7 @@ impl Fleet {
     async fn until_none_is_ready(&self) {
         let source = ListWatch { path: NODES.to_owned(), floor: RevisionFloor::default() };
         let client = self.cluster.administrator.clone();
-        let nodes = Reflector::start(client, source, &Stopping::never(), Ok::<Value, Infallible>);
+        let nodes = Reflector::start(client, source, &Stopping::never(), Ok::<Value, !>);
         let is_running = |node: &Value| checks::running(&self.options, std::slice::from_ref(node)).is_some();
         let mut changes = nodes.subscribe();
         loop {

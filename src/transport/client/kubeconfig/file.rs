@@ -87,7 +87,8 @@ impl File {
     /// Reads the text of a file in `folder`, in which relative paths begin.
     pub fn parse(text: &str, folder: &Path) -> Result<Self, Error> {
         // An empty file says nothing, and that is no mistake.
-        let file: Option<Self> = serde_saphyr::from_str(text)
+        let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+        let file: Option<Self> = serde_saphyr::from_str_with_options(text, options)
             .map_err(|error| unusable(&error.without_snippet().to_string().lines().collect::<Vec<_>>().join(" ")))?;
         let mut file = file.unwrap_or_default();
         let clusters = file.clusters.iter_mut().map(|named| &mut named.cluster.certificate_authority);

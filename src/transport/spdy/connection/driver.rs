@@ -7,7 +7,6 @@ use crate::frame::GoawayStatus;
 use crate::limits::{BATCH_BYTES, READ_BYTES};
 use base::within;
 use bytes::{BufMut, BytesMut};
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, PoisonError};
@@ -155,7 +154,7 @@ impl<Io: AsyncWrite> Sender<'_, Io> {
     }
 }
 
-async fn ping(shared: &Shared) -> Infallible {
+async fn ping(shared: &Shared) -> ! {
     let mut ticks = tokio::time::interval(shared.limits.ping);
     ticks.reset();
     loop {

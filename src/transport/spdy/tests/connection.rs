@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use spdy::codec::{Decoder, Encoder};
 use spdy::frame::{Frame, GoawayStatus};
 use spdy::{Connection, Error, Headers, Incoming, IncomingStream, Limits, ResetCode, Stream};

@@ -8,7 +8,6 @@
 //! Masters *revoke* a run when it is cancelled or has timed out. The node learns that from a refused progress report,
 //! and stops the whole group. The post hooks of its pods still run then, so that no database stays locked.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use backup_model::api::{Assignment, RUNS, Report};
@@ -189,7 +188,7 @@ impl Group<'_> {
     }
 
     /// Reports the progress of each run periodically, and signals a revocation when a master refuses a report.
-    async fn report_progress(&self) -> Infallible {
+    async fn report_progress(&self) -> ! {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             for run in &self.runs {

@@ -37,7 +37,7 @@ pub(crate) async fn keep_registered(
     let path = format!("/api/v1/nodes?fieldSelector=metadata.name%3D{}", facts.options.node);
     let source = ListWatch { path, floor };
     let reflector = Reflector::start((*context.client).clone(), source, &stopping, |node: Value| {
-        Ok::<Value, std::convert::Infallible>(without_managed_fields(node))
+        Ok::<Value, !>(without_managed_fields(node))
     });
     let (mut changes, mut snapshots) = (reflector.subscribe(), context.runtime_cache.subscribe());
     let (mut pressure, mut ipv6) = (context.pressure.subscribe(), context.network.subscribe_host_ipv6());

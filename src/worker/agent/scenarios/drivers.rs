@@ -75,7 +75,7 @@ impl Driver {
                 tokio::spawn(async move {
                     let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
                         let driver = driver.clone();
-                        async move { Ok::<_, std::convert::Infallible>(driver.answer(request.map(Body::new)).await) }
+                        async move { Ok::<_, !>(driver.answer(request.map(Body::new)).await) }
                     });
                     let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
                     let _ = builder.serve_connection(TokioIo::new(stream), service).await;

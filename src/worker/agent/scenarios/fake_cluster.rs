@@ -11,7 +11,6 @@ use hyper_util::server::conn::auto;
 use identity::{Authority, ReloadableCert, tls};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
@@ -23,7 +22,7 @@ use tokio::task::JoinSet;
 use super::eventually;
 use super::fake_images::FakeImages;
 
-type Body = BoxBody<Bytes, Infallible>;
+type Body = BoxBody<Bytes, !>;
 
 /// The authority of all test clusters of this process.
 pub(super) static CLUSTER: LazyLock<Authority> = LazyLock::new(|| Authority::generate("scenario").unwrap());
@@ -201,7 +200,7 @@ impl Cluster {
             };
             reached = reached.max(revision(&event["object"]));
             let line = Bytes::from(format!("{event}\n"));
-            Some((Ok::<_, Infallible>(Frame::data(line)), (missed, receiver, collection, reached)))
+            Some((Ok::<_, !>(Frame::data(line)), (missed, receiver, collection, reached)))
         });
         Response::new(BodyExt::boxed(StreamBody::new(frames)))
     }
@@ -368,7 +367,7 @@ impl Drop for Master {
     }
 }
 
-async fn handle(cluster: Arc<Cluster>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+async fn handle(cluster: Arc<Cluster>, request: Request<Incoming>) -> Result<Response<Body>, !> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
     let announces_json = head.headers.get("content-type").is_some_and(|it| it.as_bytes().ends_with(b"json"));

@@ -8,11 +8,10 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 /// The response of a gRPC health service with this serving status. It has the service `s` only.
-async fn health(request: Request<Incoming>, status: u8) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
+async fn health(request: Request<Incoming>, status: u8) -> Result<Response<Full<bytes::Bytes>>, !> {
     let known = request.uri().path() == "/grpc.health.v1.Health/Check";
     let asked = request.into_body().collect().await.unwrap().to_bytes();
     let status = if known && asked[..] == *b"\0\0\0\0\x03\x0a\x01s" { status } else { 3 };
@@ -70,7 +69,7 @@ async fn grpc_probe_result_follows_the_health_response() {
 }
 
 /// Redirects to its own `/health`, which responds with `status`, and from `/away` to another host.
-async fn redirecting(request: Request<Incoming>, status: u16) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
+async fn redirecting(request: Request<Incoming>, status: u16) -> Result<Response<Full<bytes::Bytes>>, !> {
     let answer = match request.uri().path() {
         "/health" => Response::builder().status(status),
         "/away" => Response::builder().status(302).header("location", "http://192.0.2.1/"),

@@ -1,6 +1,5 @@
 //! The service `Registration`, at which plugins announce themselves, and the watch of each plugin's devices.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -75,12 +74,12 @@ async fn accept(registry: &Registry, registrar: Registrar) {
 
 async fn serve_connection(stream: UnixStream, registrar: Registrar) {
     let (from_plugin, to_plugin) = stream.into_split();
-    let (from_filter, to_server) = tokio::io::simplex(4096);
+    let (to_server, from_filter) = tokio_util::io::simplex::new(4096);
     let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
         let registrar = registrar.clone();
         async move {
             let mut server = tonic::server::Grpc::new(ProstCodec::<Empty, RegisterRequest>::default());
-            Ok::<_, Infallible>(server.unary(registrar, request.map(tonic::body::Body::new)).await)
+            Ok::<_, !>(server.unary(registrar, request.map(tonic::body::Body::new)).await)
         }
     });
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());

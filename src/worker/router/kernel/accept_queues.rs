@@ -5,7 +5,7 @@ use super::netlink::{dump, open};
 use super::programs::{inside, with_permit};
 use super::{Error, Router};
 use netlink_packet_route::AddressFamily;
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use nix::libc::NETLINK_SOCK_DIAG;
 use std::io;
 use std::net::Ipv4Addr;
 use tokio::sync::Semaphore;

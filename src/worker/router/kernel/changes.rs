@@ -5,7 +5,7 @@ use super::Error;
 use super::netlink::{ask, kind_of, open};
 use super::programs::inside;
 use netlink_sys::Socket;
-use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
+use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use std::io;
 use std::path::Path;
 
@@ -62,7 +62,7 @@ fn begin(with_neighbours: bool) -> io::Result<Changes> {
     for group in GROUPS.into_iter().chain(with_neighbours.then_some(NEIGHBOURS)) {
         news.add_membership(group)?;
     }
-    news.set_non_blocking(true)?;
+    news.set_nonblocking(true)?;
     Ok(Changes { news, rules: open(NETLINK_NETFILTER)?, generation: None })
 }
 

@@ -9,7 +9,7 @@ use super::netlink::{ask, open, order};
 use super::programs::inside;
 use super::{Error, HOST, Router};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use nix::libc::NETLINK_SOCK_DIAG;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;

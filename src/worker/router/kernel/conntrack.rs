@@ -6,7 +6,7 @@ use super::netlink::{HEADER, open};
 use super::programs::inside;
 use crate::rules::{Flow, Rules};
 use ipnet::IpNet;
-use netlink_packet_core::{
+use netlink_packet_core_for_netfilter::{
     DefaultNla, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload, NlaBuffer,
 };
 use netlink_packet_netfilter::conntrack::{
@@ -14,8 +14,8 @@ use netlink_packet_netfilter::conntrack::{
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use network_model::view::Protocol;
+use nix::libc::NETLINK_NETFILTER;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};

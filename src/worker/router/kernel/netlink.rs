@@ -1,9 +1,8 @@
 //! Netlink requests and their replies, as bytes.
 
-use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
-};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer};
 use netlink_sys::{Socket, SocketAddr};
+use nix::libc::{NLMSG_DONE, NLMSG_ERROR};
 use std::io;
 
 /// The length of a message's header.
@@ -12,8 +11,8 @@ pub(super) const HEADER: usize = 16;
 const DUMP_ATTEMPTS: usize = 50;
 
 /// A socket of this thread's network namespace for one of netlink's protocols.
-pub(super) fn open(protocol: isize) -> io::Result<Socket> {
-    let mut socket = Socket::new(protocol)?;
+pub(super) fn open(protocol: i32) -> io::Result<Socket> {
+    let socket = Socket::new(protocol)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     Ok(socket)
@@ -53,7 +52,7 @@ pub(super) fn dump<T>(
             while !rest.is_empty() {
                 let message = checked(rest)?;
                 interrupted |= message.flags() & NLM_F_DUMP_INTR != 0;
-                match message.message_type() {
+                match message.message_type().into() {
                     NLMSG_DONE => done = true,
                     _ => entries.extend(decode(message.payload())),
                 }
@@ -85,9 +84,9 @@ fn receive(socket: &Socket) -> io::Result<Vec<u8>> {
 
 /// The first message of a datagram, or the error that it reports.
 fn checked(bytes: &[u8]) -> io::Result<NetlinkBuffer<&[u8]>> {
-    let message = NetlinkBuffer::new_checked(bytes)
+    let message = NetlinkBuffer::new(bytes)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("malformed netlink reply: {error}")))?;
-    match (message.message_type(), message.payload().first_chunk().map(|code| i32::from_ne_bytes(*code))) {
+    match (message.message_type().into(), message.payload().first_chunk().map(|code| i32::from_ne_bytes(*code))) {
         (NLMSG_ERROR | NLMSG_DONE, Some(code)) if code < 0 => Err(io::Error::from_raw_os_error(-code)),
         _ => Ok(message),
     }

@@ -8,7 +8,7 @@ use super::state::{Plan, Route, State};
 use super::{Error, HOST, Setup, conntrack, netlink, settings, veth};
 use ipnet::{Ipv4Net, Ipv6Net};
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
+use nix::libc::NETLINK_ROUTE;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt;

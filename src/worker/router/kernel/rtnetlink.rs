@@ -10,16 +10,15 @@ use ipnet::IpNet;
 use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable, ParseableParametrized};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressHeader, AddressHeaderFlags};
-use netlink_packet_route::link::{InfoVxlan, LinkAttribute, LinkExtentMask, LinkFlags, LinkHeader, LinkMessage};
+use netlink_packet_route::link::{InfoVxlan, LinkAttribute, LinkExtMask, LinkFlags, LinkHeader, LinkMessage};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourHeader, NeighbourState};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage, RouteProtocol, RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEncapType, RouteMessage, RouteProtocol, RouteType,
 };
 use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc::{
-    ENODEV, IFLA_ADDRESS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_LINK, IFLA_LINKINFO, IFLA_MTU, RTM_GETADDR,
-    RTM_GETLINK, RTM_GETNEIGH, RTM_GETROUTE,
+    ENODEV, IFLA_ADDRESS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_LINK, IFLA_LINKINFO, IFLA_MTU,
+    NETLINK_ROUTE, RTM_GETADDR, RTM_GETLINK, RTM_GETNEIGH, RTM_GETROUTE,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,6 +28,12 @@ use std::time::Duration;
 
 /// Dumps wait for the kernel's lock on all network configuration, which the removal of a namespace holds for a while.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
+
+/// The bytes before the attributes of a message: the kernel's `ifinfomsg`, `ifaddrmsg`, `rtmsg` and `ndmsg`.
+const LINK_HEADER: usize = 16;
+const ADDRESS_HEADER: usize = 8;
+const ROUTE_HEADER: usize = 12;
+const NEIGHBOUR_HEADER: usize = 12;
 
 /// A link.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -87,10 +92,10 @@ where
 pub(super) fn links(socket: &Socket) -> io::Result<BTreeMap<u64, Link>> {
     let mut request = LinkMessage::default();
     // With any mask the kernel also sizes its buffer for the largest link.
-    request.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
-    let links = dump(socket, RTM_GETLINK, &bytes(&request), decode_link)?;
+    request.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
+    let links = dump(socket, RTM_GETLINK, &bytes(&request)?, decode_link)?;
     let mut links: BTreeMap<u64, Link> = links.into_iter().map(|link| (link.index, link)).collect();
-    for (index, address, stable) in dump(socket, RTM_GETADDR, &bytes(&AddressHeader::default()), decode_address)? {
+    for (index, address, stable) in dump(socket, RTM_GETADDR, &bytes(&AddressHeader::default())?, decode_address)? {
         if let Some(link) = links.get_mut(&index) {
             if stable { &mut link.addresses } else { &mut link.unstable_addresses }.insert(address);
         }
@@ -102,7 +107,7 @@ pub(super) fn links(socket: &Socket) -> io::Result<BTreeMap<u64, Link>> {
 pub(super) fn link(socket: &Socket, name: &str) -> io::Result<Option<Link>> {
     let mut request = LinkMessage::default();
     request.attributes.push(LinkAttribute::IfName(name.to_owned()));
-    match ask(socket, RTM_GETLINK, &bytes(&request)) {
+    match ask(socket, RTM_GETLINK, &bytes(&request)?) {
         Err(error) if error.raw_os_error() == Some(ENODEV) => Ok(None),
         reply => Ok(decode_link(&reply?)),
     }
@@ -110,7 +115,7 @@ pub(super) fn link(socket: &Socket, name: &str) -> io::Result<Option<Link>> {
 
 /// The routes of all tables.
 pub(super) fn routes(socket: &Socket) -> io::Result<Vec<RouteEntry>> {
-    dump(socket, RTM_GETROUTE, &bytes(&RouteHeader::default()), |payload| {
+    dump(socket, RTM_GETROUTE, &bytes(&RouteHeader::default())?, |payload| {
         // Cached exceptions, as for a path MTU, are dumped among the routes.
         let cached = RouteHeader::parse(payload).ok()?.flags.contains(RouteFlags::Cloned);
         decode_route(payload).filter(|_| !cached)
@@ -123,29 +128,31 @@ pub(super) fn link_to(socket: &Socket, address: Ipv4Addr) -> Option<u64> {
     request.header.address_family = AddressFamily::Inet;
     request.header.destination_prefix_length = 32;
     request.attributes.push(RouteAttribute::Destination(RouteAddress::Inet(address)));
-    decode_route(&ask(socket, RTM_GETROUTE, &bytes(&request)).ok()?)?.link
+    decode_route(&ask(socket, RTM_GETROUTE, &bytes(&request).ok()?).ok()?)?.link
 }
 
 /// The neighbours of both IP families (`Unspec`), or the forwarding entries that lead to an address (`Bridge`).
 pub(super) fn neighbours(socket: &Socket, family: AddressFamily) -> io::Result<Vec<NeighbourEntry>> {
-    dump(socket, RTM_GETNEIGH, &bytes(&NeighbourHeader { family, ..NeighbourHeader::default() }), decode_neighbour)
+    let mut request = NeighbourHeader::default();
+    request.family = family;
+    dump(socket, RTM_GETNEIGH, &bytes(&request)?, decode_neighbour)
 }
 
-pub(super) fn bytes(message: &impl Emitable) -> Vec<u8> {
-    let mut bytes = vec![0; message.buffer_len()];
-    message.emit(&mut bytes);
-    bytes
+pub(super) fn bytes(message: &impl Emitable) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
-fn attributes(bytes: &[u8]) -> impl Iterator<Item = NlaBuffer<&[u8]>> {
-    NlasIterator::new(bytes).map_while(Result::ok)
+fn attributes(bytes: &[u8]) -> impl Iterator<Item = NlaBuffer<'_>> {
+    NlasIterator::new(bytes).into_iter().flatten()
 }
 
 fn decode_link(payload: &[u8]) -> Option<Link> {
     let header = LinkHeader::parse(payload).ok()?;
     let mut link = Link { index: header.index.into(), up: header.flags.contains(LinkFlags::Up), ..Link::default() };
-    for attribute in attributes(payload.get(header.buffer_len()..)?) {
-        match attribute.kind() {
+    for attribute in attributes(payload.get(LINK_HEADER..)?) {
+        match attribute.kind_bare() {
             IFLA_LINKINFO => link.vxlan = decode_vxlan(attribute.value()),
             IFLA_IFNAME | IFLA_LINK | IFLA_MTU | IFLA_ADDRESS => {
                 match LinkAttribute::parse_with_param(&attribute, header.interface_family) {
@@ -163,7 +170,7 @@ fn decode_link(payload: &[u8]) -> Option<Link> {
 }
 
 fn decode_vxlan(link_info: &[u8]) -> Option<(u64, Ipv4Addr, u64)> {
-    let find = |kind| attributes(link_info).find(|attribute| attribute.kind() == kind);
+    let find = |kind| attributes(link_info).find(|attribute| attribute.kind_bare() == kind);
     find(IFLA_INFO_KIND).filter(|kind| kind.value() == b"vxlan\0")?;
     let (mut vni, mut local, mut port) = (None, None, None);
     for attribute in attributes(find(IFLA_INFO_DATA)?.value()) {
@@ -181,8 +188,8 @@ fn decode_vxlan(link_info: &[u8]) -> Option<(u64, Ipv4Addr, u64)> {
 fn decode_address(payload: &[u8]) -> Option<(u64, IpAddr, bool)> {
     let header = AddressHeader::parse(payload).ok()?;
     let mut found = None;
-    for attribute in attributes(payload.get(header.buffer_len()..)?) {
-        match AddressAttribute::parse(&attribute) {
+    for attribute in attributes(payload.get(ADDRESS_HEADER..)?) {
+        match AddressAttribute::parse_with_param(&attribute, header.family) {
             Ok(AddressAttribute::Local(address)) => found = Some(address),
             // On point-to-point links this is the other end.
             Ok(AddressAttribute::Address(address)) => found = found.or(Some(address)),
@@ -219,8 +226,8 @@ fn decode_route(payload: &[u8]) -> Option<RouteEntry> {
         gateway: None,
         source: None,
     };
-    for attribute in attributes(payload.get(header.buffer_len()..)?) {
-        let context = (header.address_family, header.kind, RouteLwEnCapType::None);
+    for attribute in attributes(payload.get(ROUTE_HEADER..)?) {
+        let context = (header.address_family, RouteLwEncapType::None);
         match RouteAttribute::parse_with_param(&attribute, context) {
             Ok(RouteAttribute::Destination(address)) => route.destination = network(ip(address)?)?,
             Ok(RouteAttribute::Gateway(address)) => route.gateway = ip(address),
@@ -237,14 +244,12 @@ fn decode_route(payload: &[u8]) -> Option<RouteEntry> {
 fn decode_neighbour(payload: &[u8]) -> Option<NeighbourEntry> {
     let header = NeighbourHeader::parse(payload).ok()?;
     let (mut address, mut link_address, mut vni) = (None, None, None);
-    for attribute in attributes(payload.get(header.buffer_len()..)?) {
+    for attribute in attributes(payload.get(NEIGHBOUR_HEADER..)?) {
         match NeighbourAttribute::parse_with_param(&attribute, header.family) {
             Ok(NeighbourAttribute::Destination(destination)) => {
                 address = match destination {
                     NeighbourAddress::Inet(address) => Some(IpAddr::from(address)),
                     NeighbourAddress::Inet6(address) => Some(address.into()),
-                    // Forwarding entries do not name the family.
-                    NeighbourAddress::Other(bytes) => <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from),
                     _ => None,
                 };
             }
@@ -265,6 +270,7 @@ fn mac(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
     use netlink_packet_core::DefaultNla;
+    use netlink_packet_route::address::AddressMessage;
     use netlink_packet_route::link::{InfoData, InfoKind, LinkInfo};
 
     #[test]
@@ -278,7 +284,7 @@ mod tests {
             LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))]),
             LinkAttribute::IfName("bqvx".into()),
         ];
-        let payload = bytes(&message);
+        let payload = bytes(&message).unwrap();
         assert!(LinkMessage::parse(payload.as_slice()).is_err(), "the sample must defeat a decoder of whole messages");
         let link = decode_link(&payload).unwrap();
         assert_eq!((link.name.as_str(), link.vxlan), ("bqvx", Some((7, local, 4789))));
@@ -294,8 +300,12 @@ mod tests {
             ("2001:db8::1", AddressHeaderFlags::Deprecated, false),
         ] {
             let address: IpAddr = text.parse().unwrap();
-            let header = AddressHeader { flags, index: 3, ..AddressHeader::default() };
-            let payload = [bytes(&header), bytes(&AddressAttribute::Address(address))].concat();
+            let mut message = AddressMessage::default();
+            message.header.family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+            message.header.flags = flags;
+            message.header.index = 3;
+            message.attributes.push(AddressAttribute::Address(address));
+            let payload = bytes(&message).unwrap();
             assert_eq!(decode_address(&payload), Some((3, address, stable)), "{text} {flags:?}");
         }
     }

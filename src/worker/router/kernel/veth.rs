@@ -20,14 +20,14 @@ use std::os::fd::AsRawFd;
 /// Creates a pair whose end `peer` is in another network namespace.
 pub(super) fn create(socket: &Socket, name: &str, peer: &str, namespace: &File, mtu: u32) -> io::Result<()> {
     let peer = message(peer, [LinkAttribute::Mtu(mtu), LinkAttribute::NetNsFd(namespace.as_raw_fd())]);
-    let info = vec![LinkInfo::Kind(InfoKind::Veth), LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer)))];
+    let info = vec![LinkInfo::Kind(InfoKind::Veth), LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))];
     let request = message(name, [LinkAttribute::Mtu(mtu), LinkAttribute::LinkInfo(info)]);
-    order_with(socket, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL, &bytes(&request))
+    order_with(socket, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL, &bytes(&request)?)
 }
 
 /// Deletes a link, if it exists.
 pub(super) fn delete(socket: &Socket, name: &str) -> io::Result<()> {
-    tolerate(ENODEV, order(socket, RTM_DELLINK, &bytes(&message(name, []))))
+    tolerate(ENODEV, order(socket, RTM_DELLINK, &bytes(&message(name, []))?))
 }
 
 /// Gives a link this MTU.
@@ -35,7 +35,7 @@ pub(super) fn resize(socket: &Socket, link: &mut Link, mtu: u32) -> io::Result<(
     if std::mem::replace(&mut link.mtu, mtu) == mtu {
         return Ok(());
     }
-    order(socket, RTM_SETLINK, &bytes(&message(&link.name, [LinkAttribute::Mtu(mtu)])))
+    order(socket, RTM_SETLINK, &bytes(&message(&link.name, [LinkAttribute::Mtu(mtu)]))?)
 }
 
 /// Carries out a plan. `have` must have its links, but may lack addresses and routes that exist.
@@ -55,32 +55,29 @@ pub(super) fn configure(socket: &Socket, plan: &Plan, have: &State) -> io::Resul
 fn set_up(socket: &Socket, link: &str) -> io::Result<()> {
     let mut request = message(link, []);
     (request.header.flags, request.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
-    order(socket, RTM_SETLINK, &bytes(&request))
+    order(socket, RTM_SETLINK, &bytes(&request)?)
 }
 
 fn add_address(socket: &Socket, link: u32, address: IpAddr) -> io::Result<()> {
     let mut request = AddressMessage::default();
     (request.header.family, request.header.index) = (family(address), link);
     request.header.prefix_len = ipnet::IpNet::from(address).prefix_len();
-    request.header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
+    request.header.flags.set(AddressHeaderFlags::NoDad, address.is_ipv6());
     request.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
-    tolerate(EEXIST, order_with(socket, RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, &bytes(&request)))
+    tolerate(EEXIST, order_with(socket, RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, &bytes(&request)?))
 }
 
 /// Writes the route as `ip route replace` would.
 fn replace_route(socket: &Socket, link: u32, route: &Route) -> io::Result<()> {
     let (mut request, destination) = (RouteMessage::default(), route.destination.addr());
-    request.header = RouteHeader {
-        address_family: family(destination),
-        destination_prefix_length: route.destination.prefix_len(),
-        table: RouteHeader::RT_TABLE_MAIN,
-        protocol: RouteProtocol::Boot,
-        kind: RouteType::Unicast,
-        ..RouteHeader::default()
-    };
+    request.header.address_family = family(destination);
+    request.header.destination_prefix_length = route.destination.prefix_len();
+    request.header.table = RouteHeader::RT_TABLE_MAIN;
+    request.header.protocol = RouteProtocol::Boot;
+    request.header.kind = RouteType::Unicast;
     match (destination, route.gateway) {
         (IpAddr::V4(_), None) => request.header.scope = RouteScope::Link,
-        (IpAddr::V4(_), Some(_)) => request.header.flags = RouteFlags::Onlink,
+        (IpAddr::V4(_), Some(_)) => request.header.flags = RouteFlags::OnLink,
         (IpAddr::V6(_), _) => {}
     }
     request.attributes = vec![
@@ -90,7 +87,7 @@ fn replace_route(socket: &Socket, link: u32, route: &Route) -> io::Result<()> {
     ];
     request.attributes.extend(route.gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
     request.attributes.extend(route.source.map(|source| RouteAttribute::PrefSource(source.into())));
-    order_with(socket, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &bytes(&request))
+    order_with(socket, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &bytes(&request)?)
 }
 
 fn message(link: &str, attributes: impl IntoIterator<Item = LinkAttribute>) -> LinkMessage {

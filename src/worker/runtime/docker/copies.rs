@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bollard::models::ImageSummary;
-use bollard::query_parameters::{ImportImageOptions, ListImagesOptions, TagImageOptions};
+use bollard::query_parameters::{ExportImageOptions, ImportImageOptions, ListImagesOptions, TagImageOptions};
 use futures::{StreamExt, stream};
 use image_model::Digest;
 
@@ -66,7 +66,7 @@ impl Docker {
     pub(super) async fn save(&self, id: &str) -> Result<ArchiveStream> {
         let (id, _) = self.names(id).await?.ok_or_else(|| missing(id))?;
         let client = self.connection().await?.client;
-        let chunks = client.export_image(&id).boxed();
+        let chunks = client.export_image(&id, None::<ExportImageOptions>).boxed();
         let archive = stream::try_unfold((chunks, self.clone()), |(mut chunks, docker)| async move {
             match base::within(ARCHIVE_SILENCE, SAVING, chunks.next()).await? {
                 Some(Ok(chunk)) => Ok(Some((chunk, (chunks, docker)))),

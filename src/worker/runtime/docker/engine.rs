@@ -8,7 +8,6 @@ use super::network::ClusterNetwork;
 use super::pods::CachedItem;
 use crate::limits::{PULL_DEADLINE, QUERY_DEADLINE};
 use crate::{DataDirs, Error, Info, PodsCgroup, PodsLimits, Result, Scope};
-use http::HeaderValue;
 use std::collections::HashMap;
 use std::future::Future;
 use std::path::PathBuf;
@@ -203,9 +202,9 @@ impl Docker {
         let translate = |error| errors::translate(&self.socket, "connecting", error);
         // bollard's own deadline covers only the wait for an answer's head; ours, in `call`, is the one that counts.
         let seconds = PULL_DEADLINE.as_secs();
-        let client = bollard::Docker::connect_with_unix(&self.socket, seconds, bollard::API_DEFAULT_VERSION)
-            .map_err(translate)?;
-        // bollard sends no version in its URLs, so this question is understood by every engine.
+        let newest = bollard::ClientVersion { major_version: API_MAX.0 as usize, minor_version: API_MAX.1 as usize };
+        let client = bollard::Docker::connect_with_unix(&self.socket, seconds, &newest).map_err(translate)?;
+        let client = client.negotiate_version().await.map_err(translate)?;
         let version = client.version().await.map_err(translate)?;
         let offered = version.api_version.unwrap_or_default();
         let api = choose_api(&offered).ok_or_else(|| Error::EngineUnreachable {
@@ -215,13 +214,7 @@ impl Docker {
             ),
             remedy: "install Docker 19.03 or newer".to_owned(),
         })?;
-        let prefix = format!("/v{}.{}", api.0, api.1);
-        Ok(Connection {
-            client: client.with_request_modifier(move |request| adjust(&prefix, request)),
-            api,
-            detected: Arc::default(),
-            server_version: version.version.unwrap_or_default(),
-        })
+        Ok(Connection { client, api, detected: Arc::default(), server_version: version.version.unwrap_or_default() })
     }
 
     pub(super) fn cache(&self) -> MutexGuard<'_, HashMap<String, CachedItem>> {
@@ -275,30 +268,6 @@ fn choose_host(told: Option<&str>, environment: Option<String>) -> String {
     told.map(str::to_owned).or(environment).unwrap_or_else(|| DEFAULT_SOCKET.to_owned())
 }
 
-/// Pins the API version of a request, and writes registry logins in the URL-safe alphabet that the engine reads
-/// (bollard uses the other one, and the engine then takes them for absent).
-fn adjust<B>(prefix: &str, mut request: http::Request<B>) -> http::Request<B> {
-    let mut parts = request.uri().clone().into_parts();
-    if let Some(path) = parts.path_and_query.take() {
-        parts.path_and_query = format!("{prefix}{path}").parse().ok();
-        if let Ok(uri) = http::Uri::from_parts(parts) {
-            *request.uri_mut() = uri;
-        }
-    }
-    if let Some(login) = request.headers_mut().get_mut("x-registry-auth") {
-        let safe = |byte: &u8| match byte {
-            b'+' => b'-',
-            b'/' => b'_',
-            other => *other,
-        };
-        let bytes: Vec<u8> = login.as_bytes().iter().map(safe).collect();
-        if let Ok(value) = HeaderValue::from_bytes(&bytes) {
-            *login = value;
-        }
-    }
-    request
-}
-
 /// The API version to speak with an engine that offers `offered`; `None` if it is too old or not a version.
 fn choose_api(offered: &str) -> Option<(u32, u32)> {
     let (major, minor) = offered.split_once('.')?;
@@ -349,14 +318,6 @@ mod tests {
         for bad in ["1.39", "0.99", "", "x.y"] {
             assert_eq!(choose_api(bad), None, "{bad:?}");
         }
-    }
-
-    #[test]
-    fn requests_carry_the_api_version_and_decodable_registry_auth() {
-        let request = http::Request::builder().uri("unix://2f/info?a=b").header("X-Registry-Auth", "a+b/c").body(());
-        let request = adjust("/v1.41", request.unwrap());
-        assert_eq!(request.uri().to_string(), "unix://2f/v1.41/info?a=b");
-        assert_eq!(request.headers()["x-registry-auth"], "a-b_c");
     }
 
     #[tokio::test]

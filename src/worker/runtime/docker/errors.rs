@@ -18,19 +18,18 @@ pub(super) fn translate(socket: &str, what: &str, error: Bollard) -> Error {
             reason: "no response".to_owned(),
             remedy: "check the engine's log (journalctl -u docker)".to_owned(),
         },
+        // bollard refuses the frame in which the engine reports a log that it cannot read, and drops its text.
+        Bollard::IOError { err } if err.kind() == ErrorKind::InvalidData => Error::Engine {
+            what: what.to_owned(),
+            status: 0,
+            message: format!("{err}: the container's log may be damaged, which `docker logs` on its node shows"),
+        },
         other => match io_kind(&other) {
             Some(kind) => unreachable(socket, kind, other.to_string()),
             None if is_transport(&other) => unreachable(socket, ErrorKind::ConnectionReset, other.to_string()),
             None => Error::Engine { what: what.to_owned(), status: 0, message: other.to_string() },
         },
     }
-}
-
-/// The message in the body of an error response: JSON, or plain text.
-pub(super) fn message_of(body: &[u8]) -> String {
-    let said =
-        serde_json::from_slice::<serde_json::Value>(body).ok().and_then(|it| Some(it["message"].as_str()?.to_owned()));
-    said.unwrap_or_else(|| String::from_utf8_lossy(body).trim().to_owned())
 }
 
 /// The error of a failed start: an error without a more specific kind is taken to be the container's.
@@ -155,14 +154,6 @@ mod tests {
         assert!(matches!(error, Error::Engine { .. }) && error.to_string().contains("docker network prune"), "{error}");
         let error = fault(400, "client version 1.41 is too old. Minimum supported API version is 1.44");
         assert!(matches!(error, Error::EngineUnreachable { .. }));
-    }
-
-    #[test]
-    fn engine_error_responses_are_parsed() {
-        for (body, said) in [(r#"{"message":"no such exec"}"#, "no such exec"), ("page not found\n", "page not found")]
-        {
-            assert_eq!(message_of(body.as_bytes()), said);
-        }
     }
 
     #[test]

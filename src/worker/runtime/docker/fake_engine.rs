@@ -11,7 +11,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 /// The id of its only container.
@@ -26,6 +25,8 @@ pub struct Facts {
     pub state: Value,
     /// Its `State` from the moment in which a client attaches.
     pub state_at_attach: Value,
+    /// Its log, in frames.
+    pub log: &'static str,
     /// Its memory limit in bytes.
     pub memory_limit: i64,
     /// Its events: the action, and the signal of a `kill`.
@@ -63,7 +64,7 @@ impl FakeEngine {
                 let (head, body) = request.into_parts();
                 let sent = body.collect().await.unwrap_or_default().to_bytes();
                 let response = answer(head.uri.path(), &sent, &labels, &mut shared.lock().unwrap());
-                Ok::<_, Infallible>(response)
+                Ok::<_, !>(response)
             }
         });
         tokio::spawn(async move {
@@ -85,7 +86,9 @@ fn answer(path: &str, sent: &[u8], labels: &Value, facts: &mut Facts) -> Respons
         format!("{}\n", json!({"Action": action, "Actor": {"ID": ID, "Attributes": attributes}}))
     };
     let config = facts.created.last().cloned().unwrap_or_else(|| json!({"Labels": labels}));
-    let body = match path.trim_start_matches("/v1.41").replace(ID, "ID").as_str() {
+    // Without the version, a newer engine would answer in its own.
+    let path = if path == "/version" { path } else { path.strip_prefix("/v1.41").expect("the negotiated version") };
+    let body = match path.replace(ID, "ID").as_str() {
         "/version" => json!({"ApiVersion": "1.41", "Arch": "amd64"}).to_string(),
         "/info" => json!(facts.info.as_object().cloned().unwrap_or_default()).to_string(),
         "/events" => facts.events.iter().map(event).collect(),
@@ -93,6 +96,7 @@ fn answer(path: &str, sent: &[u8], labels: &Value, facts: &mut Facts) -> Respons
         "/containers/ID/json" => json!({"Id": ID, "State": facts.state, "Config": config,
             "HostConfig": {"Memory": facts.memory_limit}})
         .to_string(),
+        "/containers/ID/logs" => facts.log.to_owned(),
         "/containers/ID/stats" => format!("{}\n", json!({"memory_stats": {}})),
         "/containers/ID/update" | "/containers/ID/start" => json!({}).to_string(),
         "/containers/create" => {

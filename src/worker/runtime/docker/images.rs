@@ -7,7 +7,9 @@ use crate::limits::{LIST_DEADLINE, LOAD_DEADLINE, PULL_DEADLINE, PULL_SILENCE, Q
 use crate::{Error, Image, ImageUser, Progress, PullProgress, PullSpec, Result, sandbox_program};
 use bollard::auth::DockerCredentials;
 use bollard::models::{CreateImageInfo, ImageInspect};
-use bollard::query_parameters::{CreateImageOptions, ImportImageOptions, ListContainersOptions, RemoveImageOptions};
+use bollard::query_parameters::{
+    CreateImageOptions, ImportImageOptions, InspectImageOptions, ListContainersOptions, RemoveImageOptions,
+};
 use bytes::Bytes;
 use futures::stream::{Stream, StreamExt};
 use std::collections::HashMap;
@@ -23,7 +25,8 @@ const SANDBOX_USER: &str = "65535:65535";
 impl Docker {
     pub(super) async fn inspect_image(&self, reference: &str) -> Result<Option<ImageInspect>> {
         split_reference(reference)?;
-        let call = |client: bollard::Docker| async move { client.inspect_image(reference).await };
+        let call =
+            |client: bollard::Docker| async move { client.inspect_image(reference, None::<InspectImageOptions>).await };
         match self.call("inspecting an image", QUERY_DEADLINE, call).await {
             Ok(image) => Ok(Some(image)),
             Err(Error::ImageMissing { .. } | Error::NotFound { .. }) => Ok(None),

@@ -33,7 +33,6 @@ mod pods_cgroup;
 mod port_forward;
 mod resumed_log;
 mod streams;
-mod terminal;
 mod timestamps;
 
 pub use engine::{DEFAULT_SOCKET, Docker};

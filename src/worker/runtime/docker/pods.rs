@@ -303,7 +303,7 @@ impl Docker {
         if let Some(cached) = self.cache().get_mut(id) {
             cached.starting = true;
         }
-        let outcome = self.call("starting a container", START_DEADLINE, call).await;
+        let outcome = self.call("starting a container", START_DEADLINE, call).await.map(drop);
         self.invalidate(id);
         match (&outcome, cgroup) {
             // The engine removes the cgroup only if it got as far as using it.
@@ -336,7 +336,7 @@ impl Docker {
         let options = StopContainerOptions { t: Some(i32::try_from(seconds).unwrap_or(i32::MAX)), signal: None };
         let call = |client: bollard::Docker| async move { client.stop_container(id, Some(options)).await };
         let deadline = Duration::from_secs(seconds).saturating_add(STOP_MARGIN);
-        let outcome = self.call("stopping a container", deadline, call).await;
+        let outcome = self.call("stopping a container", deadline, call).await.map(drop);
         self.invalidate(id);
         gone_is_fine(outcome)
     }

@@ -38,28 +38,21 @@ impl Docker {
         // With `tail`, what is older than the request and does not come at once was not asked for.
         let floor = if options.tail.is_some() { base::clock::now() } else { Timestamp::MIN };
         let found = self.inspect(id).await?;
-        let output = if has_terminal(&found) {
-            let path = format!(
-                "/containers/{id}/logs?stdout=true&stderr=true&follow={follow}&since={since}&timestamps={timestamps}\
-                 &tail={tail}"
-            );
-            self.read_terminal("reading a log", &path).await?
+        let client = self.connection().await?.client;
+        // A request is sent when its stream is first polled.
+        let read = |follow, timestamps, tail| {
+            let request =
+                LogsOptions { follow, stdout: true, stderr: true, since, timestamps, tail, ..Default::default() };
+            self.outputs(client.logs(id, Some(request)))
+        };
+        // A terminal's output is not divided into messages, so it cannot be resumed at one.
+        let output = if follow && is_running(&found) && !has_terminal(&found) {
+            let point = ResumePoint::new(since.max(i32::try_from(floor.as_second()).unwrap_or(0)));
+            let followed = point.track(read(true, true, tail));
+            let end = stream::iter([read(false, true, LOG_END_MESSAGES.to_string())]);
+            followed_log::complete(followed, self.resume_log(id, point).chain(end).boxed(), floor, timestamps)
         } else {
-            let client = self.connection().await?.client;
-            // A request is sent when its stream is first polled.
-            let read = |follow, timestamps, tail| {
-                let request =
-                    LogsOptions { follow, stdout: true, stderr: true, since, timestamps, tail, ..Default::default() };
-                self.outputs(client.logs(id, Some(request)))
-            };
-            if follow && is_running(&found) {
-                let point = ResumePoint::new(since.max(i32::try_from(floor.as_second()).unwrap_or(0)));
-                let followed = point.track(read(true, true, tail));
-                let end = stream::iter([read(false, true, LOG_END_MESSAGES.to_string())]);
-                followed_log::complete(followed, self.resume_log(id, point).chain(end).boxed(), floor, timestamps)
-            } else {
-                read(follow, timestamps, tail)
-            }
+            read(follow, timestamps, tail)
         };
         let output = if timestamps { one_timestamp_per_line(output) } else { output };
         Ok(bounded(output, options.limit_bytes))
@@ -85,14 +78,7 @@ impl Docker {
         };
         let create = |client: bollard::Docker| async move { client.create_exec(id, config).await };
         let exec = self.call("preparing a command", QUERY_DEADLINE, create).await?.id;
-        if spec.tty {
-            let path = format!("/exec/{exec}/start");
-            let body = r#"{"Detach":false,"Tty":true}"#.to_owned();
-            let (output, input) = self.open_terminal("starting a command", &path, body).await?;
-            let control = SessionControl::new(ExecControl { docker: self.clone(), exec });
-            return Ok(Session { stdin: spec.stdin.then_some(input), output, control });
-        }
-        let start = StartExecOptions { detach: false, tty: false, output_capacity: None };
+        let start = StartExecOptions { detach: false, tty: spec.tty, output_capacity: None };
         let call = |client: bollard::Docker| {
             let exec = exec.clone();
             async move { client.start_exec(&exec, Some(start)).await }
@@ -114,31 +100,25 @@ impl Docker {
     pub(super) async fn join(&self, id: &str, spec: AttachSpec) -> Result<Session> {
         self.check_owned(id).await?;
         let client = self.connection().await?.client;
-        let running = async || {
-            let found = self.inspect(id).await?;
-            if is_running(&found) { Ok(found) } else { Err(Error::NotRunning { id: id.to_owned() }) }
+        let check_running = async || {
+            if is_running(&self.inspect(id).await?) { Ok(()) } else { Err(Error::NotRunning { id: id.to_owned() }) }
         };
-        let (output, input) = if has_terminal(&running().await?) {
-            let path = format!("/containers/{id}/attach?stream=true&stdin={}&stdout=true&stderr=true", spec.stdin);
-            self.open_terminal("attaching to a container", &path, String::new()).await?
-        } else {
-            let options = AttachContainerOptions {
-                stream: true,
-                stdin: spec.stdin,
-                stdout: true,
-                stderr: true,
-                ..Default::default()
-            };
-            let call = |client: bollard::Docker| async move { client.attach_container(id, Some(options)).await };
-            let attached = self.call("attaching to a container", START_DEADLINE, call).await?;
-            (self.outputs(attached.output), attached.input)
+        check_running().await?;
+        let options = AttachContainerOptions {
+            stream: true,
+            stdin: spec.stdin,
+            stdout: true,
+            stderr: true,
+            ..Default::default()
         };
+        let call = |client: bollard::Docker| async move { client.attach_container(id, Some(options)).await };
+        let attached = self.call("attaching to a container", START_DEADLINE, call).await?;
         // The engine also attaches to a container that has ended meanwhile, and waits for its next start.
-        if let Err(ended @ (Error::NotRunning { .. } | Error::NotFound { .. })) = running().await {
+        if let Err(ended @ (Error::NotRunning { .. } | Error::NotFound { .. })) = check_running().await {
             return Err(ended);
         }
         let control = SessionControl::new(AttachControl { docker: self.clone(), client, id: id.to_owned() });
-        Ok(Session { stdin: spec.stdin.then_some(input), output, control })
+        Ok(Session { stdin: spec.stdin.then_some(attached.input), output: self.outputs(attached.output), control })
     }
 
     pub(super) fn outputs(
@@ -337,6 +317,20 @@ mod tests {
     use super::*;
     use crate::docker::fake_engine::{Facts, FakeEngine, ID};
     use serde_json::json;
+
+    #[tokio::test]
+    async fn damaged_log_ends_with_an_error_of_the_engine() {
+        for follow in [false, true] {
+            // The stream 3 carries the engine's own errors.
+            let log = "\x01\0\0\0\0\0\0\x172027-01-01T00:00:00Z a\n\x03\0\0\0\0\0\0\x05Error";
+            let state = json!({"Status": "running", "Running": true});
+            let engine = FakeEngine::start(Facts { state, log, ..Default::default() });
+            let mut output = engine.docker.read_logs(ID, LogOptions { follow, ..Default::default() }).await.unwrap();
+            assert!(output.next().await.unwrap().unwrap().bytes.ends_with(b"a\n"));
+            let error = tokio::time::timeout(testkit::PATIENCE, output.next()).await.unwrap().unwrap().unwrap_err();
+            assert!(matches!(error, Error::Engine { .. }) && error.to_string().contains("docker logs"), "{error}");
+        }
+    }
 
     #[tokio::test]
     async fn an_attach_that_comes_just_after_the_exit_is_refused() {

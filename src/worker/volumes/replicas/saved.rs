@@ -112,7 +112,7 @@ impl Saved {
             Err(error) => return Err(error),
         };
         let mut intact_slots: Vec<Self> = Vec::new();
-        for slot in bytes.chunks_exact(SLOT_BYTES) {
+        for slot in bytes.as_chunks::<SLOT_BYTES>().0 {
             let (json, checksum) = slot.split_at(JSON_BYTES);
             if Sha256::digest(json)[..] == *checksum {
                 intact_slots.push(serde_json::from_slice(json)?);

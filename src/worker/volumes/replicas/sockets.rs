@@ -53,8 +53,8 @@ fn table_host(address: SocketAddr) -> String {
         SocketAddr::V6(address) => address.ip().octets().to_vec(),
     };
     let mut host = String::new();
-    for word in bytes.chunks_exact(4) {
-        host += &format!("{:08X}", u32::from_ne_bytes([word[0], word[1], word[2], word[3]]));
+    for word in bytes.as_chunks::<4>().0 {
+        host += &format!("{:08X}", u32::from_ne_bytes(*word));
     }
     host + ":"
 }

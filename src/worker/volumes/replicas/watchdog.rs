@@ -7,7 +7,6 @@
 //!
 //! DRBD's own `disk-timeout` is not used: if an abandoned read completes after all, it overwrites memory.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +56,7 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         let mut detector = StallDetector::default();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;

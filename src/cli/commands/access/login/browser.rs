@@ -6,7 +6,6 @@
 //! After a revocation, the master refuses a login for which the provider has not asked for the password. The listener
 //! then sends the browser back to the provider once, with a request to ask for it.
 
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::OnceLock;
@@ -100,7 +99,7 @@ async fn serve(stream: TcpStream, login: &Login<'_>) -> Option<Result<Outcome, E
     let service = service_fn(|request: Request<Incoming>| {
         let query = request.uri().query().unwrap_or_default().to_owned();
         let response = answer_redirect(login, query, &result);
-        async { Ok::<_, Infallible>(response.await) }
+        async { Ok::<_, !>(response.await) }
     });
     let mut builder = http1::Builder::new();
     // With `half_close`, the login completes even if the tab is closed.

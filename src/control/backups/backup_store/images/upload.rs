@@ -132,7 +132,7 @@ impl<'a> Upload<'a> {
 }
 
 /// Passes an agent's response to the verification, including its failure. Never returns, because the job has the result.
-async fn receive(mut body: Incoming, pieces: mpsc::Sender<io::Result<Bytes>>) -> std::convert::Infallible {
+async fn receive(mut body: Incoming, pieces: mpsc::Sender<io::Result<Bytes>>) -> ! {
     loop {
         let piece = match base::within(SILENCE_MAX, "the next part of the image", body.frame()).await {
             Ok(None) => break,

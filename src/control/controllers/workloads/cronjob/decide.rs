@@ -309,7 +309,7 @@ mod tests {
                 _ => None,
             };
             let time = moment(&format!("10:{minute:02}:00"));
-            let completed = Some(time).filter(|_| end == Some(End::Complete));
+            let completed = (end == Some(End::Complete)).then_some(time);
             JobInfo { name: word.into(), uid: word.into(), started: Some(time), end, completed }
         };
         (30..).zip(text.split_whitespace()).map(one).collect()

@@ -130,7 +130,7 @@ fn read_job(stored: &Stored) -> Result<JobInfo, Error> {
     let status = &job["status"];
     let at = |field: &str| status[field].as_str().and_then(|text| time::parse(text).ok());
     let is = |kind: &str| conditions::is_true(status, kind);
-    let end = if is("Complete") { Some(End::Complete) } else { Some(End::Failed).filter(|_| is("Failed")) };
+    let end = if is("Complete") { Some(End::Complete) } else { is("Failed").then_some(End::Failed) };
     Ok(JobInfo {
         name: stored.key.name.to_string(),
         uid: stored.meta().uid.to_string(),

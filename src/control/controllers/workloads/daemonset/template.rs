@@ -22,7 +22,7 @@ const NETWORK: (&str, &str) = ("node.kubernetes.io/network-unavailable", "NoSche
 /// A pod spec with the tolerations of DaemonSets.
 pub(super) fn with_tolerations(spec: &Value) -> Value {
     let mut spec = spec.clone();
-    let network = Some(NETWORK).filter(|_| spec["hostNetwork"] == true);
+    let network = (spec["hostNetwork"] == true).then_some(NETWORK);
     let mut all = spec["tolerations"].as_array().cloned().unwrap_or_default();
     for (key, effect) in TOLERATED.into_iter().chain(network) {
         let own = json!({"key": key, "operator": "Exists", "effect": effect});

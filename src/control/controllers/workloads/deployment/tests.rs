@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use jiff::Timestamp;
 use objects::conditions;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::decide::{Observed, Step, step};

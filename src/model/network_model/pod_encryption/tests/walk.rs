@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::pod_encryption::follow::{self, Peer};
 use crate::pod_encryption::{Member, Phase, Report, Role, Switch, advance};

@@ -170,7 +170,7 @@ mod tests {
         ] {
             let spec = json!({field: true, "securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
             let fault = at(0, &format!("Invalid value: {name:?}: may not be specified when '{field}' is true"));
-            let expected: Vec<&str> = Some(fault.as_str()).filter(|_| refused).into_iter().collect();
+            let expected: Vec<&str> = refused.then_some(fault.as_str()).into_iter().collect();
             check(spec, &expected);
         }
     }

@@ -145,7 +145,7 @@ fn projected(faults: &mut Faults, path: &str, source: &Value) {
         let path = format!("{path}.{kind}");
         let part = &part[kind.as_str()];
         // Tokens are written last, over whatever has their path.
-        let own = Some(&part["path"]).filter(|_| *kind == "clusterTrustBundle");
+        let own = (*kind == "clusterTrustBundle").then(|| &part["path"]);
         for file in list("", &part["items"]).map(|(_, item)| &item["path"]).chain(own) {
             if !taken.insert(file) && !is_empty(file) {
                 faults.invalid(whole, file, "conflicting duplicate paths");

@@ -1,6 +1,5 @@
 //! A device plugin for tests, whose gRPC server and client are tonic's. Each container gets its devices in `$IDS`.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -111,7 +110,7 @@ async fn accept(listener: UnixListener, behavior: Arc<Behavior>) {
         let behavior = behavior.clone();
         let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
             let answering = answer(behavior.clone(), request.map(Body::new));
-            async move { Ok::<_, Infallible>(answering.await) }
+            async move { Ok::<_, !>(answering.await) }
         });
         let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         connections.spawn(builder.serve_connection(TokioIo::new(stream), service));

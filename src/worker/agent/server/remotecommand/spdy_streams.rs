@@ -8,7 +8,6 @@ use futures::StreamExt;
 use runtime::{OutputStream, Session, SessionControl, Source, Stdin, TerminalSize};
 use spdy::remotecommand::{SizeDecoder, Streams, Version, wait_for_streams};
 use spdy::{Limits, Stream};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
@@ -95,7 +94,7 @@ async fn read_output(
 
 /// Copies the client's input to the program. The end of the client's stream closes the program's input, not the
 /// session.
-async fn write_input(from: Option<&mut Stream>, to: Option<Stdin>, moved: &Notify) -> Infallible {
+async fn write_input(from: Option<&mut Stream>, to: Option<Stdin>, moved: &Notify) -> ! {
     if let (Some(from), Some(mut to)) = (from, to) {
         let mut piece = vec![0; PIECE_BYTES];
         loop {
@@ -104,21 +103,21 @@ async fn write_input(from: Option<&mut Stream>, to: Option<Stdin>, moved: &Notif
             moved.notify_one();
             if to.write_all(bytes).await.is_err() || to.flush().await.is_err() {
                 // The program reads no more input, but may still write output.
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
         }
         let _ = to.shutdown().await;
         // Not dropped: the engine may take that for the end of the session.
-        return hold(to).await;
+        hold(to).await;
     }
     std::future::pending().await
 }
 
-async fn hold(_kept: Stdin) -> Infallible {
+async fn hold(_kept: Stdin) -> ! {
     std::future::pending().await
 }
 
-async fn resize_terminal(from: Option<&mut Stream>, control: &SessionControl) -> Infallible {
+async fn resize_terminal(from: Option<&mut Stream>, control: &SessionControl) -> ! {
     if let Some(from) = from {
         let (mut sizes, mut piece) = (SizeDecoder::default(), [0; 256]);
         while let Ok(count @ 1..) = from.read(&mut piece).await {
