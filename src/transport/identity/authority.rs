@@ -4,6 +4,7 @@
 //! `clients` for callers of the API and of agents, `serving` for the API ports of masters and the ports of agents.
 
 use crate::ca_bundle::CaBundle;
+use crate::cryptography::generate_key;
 use crate::generation::{AuthorityBundle, Generation};
 use crate::lifetimes::{BACKDATING, LEAF_LIFE, TEMPORARY_LIFE};
 use crate::signing_request::SigningRequest;
@@ -427,7 +428,7 @@ fn issue(authority: &Credential, subject: Subject) -> Result<Credential, Error> 
 }
 
 fn issue_for(authority: &Credential, subject: Subject, life: Duration) -> Result<Credential, Error> {
-    let key = KeyPair::generate().map_err(Error::issue)?;
+    let key = generate_key()?;
     let certificate = sign(authority, &key, subject, base::clock::now(), life)?;
     Credential::new(certificate, key.serialize_pem())
 }
@@ -452,7 +453,7 @@ fn new_generation(cluster_id: &str, since: &str) -> Result<Generation, Error> {
 }
 
 fn new_authority(name: &str, now: Timestamp) -> Result<Credential, Error> {
-    let key = KeyPair::generate().map_err(Error::issue)?;
+    let key = generate_key()?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

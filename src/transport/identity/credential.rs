@@ -1,7 +1,7 @@
 //! Certificates with their private keys, and certificate signing requests for keys that never leave their machine.
 
 use crate::ca_bundle::{parse_chain, validity_of};
-use crate::cryptography::provider;
+use crate::cryptography::{generate_key, provider};
 use crate::{Caller, Error, files, names};
 use jiff::Timestamp;
 use rcgen::{CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType, KeyPair};
@@ -164,7 +164,7 @@ impl KeyRequest {
     /// # Errors
     /// As [`generate`](Self::generate); [`Error::Issue`] for a name that cannot stand in a request.
     pub fn named(user: &str, group: Option<&str>, served_names: Vec<String>) -> Result<Self, Error> {
-        let key = KeyPair::generate().map_err(Error::issue)?;
+        let key = generate_key()?;
         let mut params = CertificateParams::new(served_names).map_err(Error::issue)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, user);
