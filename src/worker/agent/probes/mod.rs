@@ -24,7 +24,7 @@ use std::time::Duration;
 use target::{CheckError, USER_AGENT, port_number};
 use tokio::sync::mpsc;
 
-/// The result of a probe, sent after each failure and whenever a threshold is reached.
+/// The result of a probe, sent after each failure and when the container becomes healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ProbeResult {
     pub container: String,
@@ -200,6 +200,8 @@ struct Counter {
     successes_min: u32,
     /// The last result, and how many times in a row.
     row: (bool, u32),
+    /// Whether the last threshold that was reached is that of successes.
+    is_healthy: bool,
 }
 
 impl Counter {
@@ -210,14 +212,20 @@ impl Counter {
             failures_max: at_least_one(probe.failure_threshold, 3),
             successes_min: at_least_one(probe.success_threshold, 1),
             row: (true, 0),
+            is_healthy: false,
         }
     }
 
-    /// Counts one result, and returns it when its threshold is reached or exceeded.
+    /// Counts one result, and returns it when its threshold is reached or exceeded. Further successes of a healthy
+    /// container are not returned, because each returned result causes a sync of the pod.
     fn count(&mut self, success: bool) -> Option<bool> {
         self.row = if self.row.0 == success { (success, self.row.1.saturating_add(1)) } else { (success, 1) };
         let threshold = if success { self.successes_min } else { self.failures_max };
-        (self.row.1 >= threshold).then_some(success)
+        if self.row.1 < threshold {
+            return None;
+        }
+        let was_healthy = std::mem::replace(&mut self.is_healthy, success);
+        if was_healthy && success { None } else { Some(success) }
     }
 }
 
@@ -306,5 +314,13 @@ mod tests {
         let (up, down) = (Some(true), Some(false));
         assert_eq!(outcomes, [None, up, None, None, None, down, down, None, up]);
         assert_eq!(Counter::new(&Probe::default()).count(true), up);
+    }
+
+    #[test]
+    fn success_is_reported_only_when_the_container_becomes_healthy() {
+        let mut counter = Counter::new(&Probe { failure_threshold: Some(2), ..Probe::default() });
+        let results = [true, true, false, true, false, false, true, true];
+        let outcomes = results.map(|result| counter.count(result));
+        assert_eq!(outcomes, [Some(true), None, None, None, None, Some(false), Some(true), None]);
     }
 }
