@@ -143,18 +143,19 @@ impl<'a> Cluster<'a> {
         ready_nodes.wait_for(arguments.nodes.into(), || plane.check()).await?;
         let ready_pods = Tracker::start(&plane.apis, Subject::ReadyPodsOfAllNamespaces).await?;
         workload.create_namespaces(plane).await?;
-        workload.create_pods(plane).await?;
         let mut cluster = Self { plane, workload, nodes, agent: None, ready_nodes, ready_pods };
-        cluster.ready_pods.wait_for(workload.pods(), || cluster.check()).await?;
+        // The real agent comes first. In the full cluster, Docker's starts would starve the other nodes' heartbeats.
+        let agent_pods = if arguments.no_agent { 0 } else { usize::from(arguments.agent_pods) };
+        if !arguments.no_agent {
+            cluster.agent = Some(Box::pin(RealAgent::start(plane, &admin, agent_pods)).await?);
+            cluster.ready_pods.wait_for(agent_pods, || cluster.check()).await?;
+        }
+        workload.create_pods(plane).await?;
+        cluster.ready_pods.wait_for(agent_pods + workload.pods(), || cluster.check()).await?;
         for first in (0..workload.services).step_by(SERVICES_AT_ONCE) {
             let end = workload.services.min(first + SERVICES_AT_ONCE);
             workload.create_services(plane, first..end).await?;
             cluster.wait_for_endpoints(end * workload.replicas).await?;
-        }
-        if !arguments.no_agent {
-            let pods = usize::from(arguments.agent_pods);
-            cluster.agent = Some(Box::pin(RealAgent::start(plane, &admin, pods)).await?);
-            cluster.ready_pods.wait_for(workload.pods() + pods, || cluster.check()).await?;
         }
         cluster.wait_until_steady().await?;
         Ok(cluster)
