@@ -143,6 +143,7 @@ const TABLES: &[Table] = &[
         case: None,
         size: "Nodes",
         columns: &[
+            ("pods", "Pods replaced"),
             ("seconds", "Seconds"),
             ("cpu_s", "Masters' CPU, s"),
             ("sent_mb", "Masters sent, MB"),

@@ -7,6 +7,8 @@ use crate::results::{Data, Key, number, summary};
 
 /// Minutes for which a cluster must be held before it counts as stable.
 const HOLD_MINUTES: f64 = 30.0;
+/// The pods that a rollout must replace to count for the targets of 300 nodes.
+const ROLLED_PODS: f64 = 1_000.0;
 
 #[derive(Debug, Clone, Copy)]
 enum Bound {
@@ -122,7 +124,12 @@ fn scale(data: &Data) -> Vec<Target> {
 }
 
 fn cluster(data: &Data) -> Vec<Target> {
-    let rollout = |system, metric| value(data, "cluster", "rollout", 300, system, metric);
+    let rollout = |system, metric| {
+        if value(data, "cluster", "rollout", 300, system, "pods")? < ROLLED_PODS {
+            return None;
+        }
+        value(data, "cluster", "rollout", 300, system, metric)
+    };
     let mut targets = Vec::new();
     for (cost, metric) in [("CPU time", "cpu_s"), ("bytes sent", "sent_mb")] {
         let what = format!("300 nodes: masters' {cost} in a rollout, relative to 0.4.0 as the other build");
@@ -168,6 +175,16 @@ mod tests {
         let line = |what: &str| text.lines().find(|line| line.contains(what)).unwrap();
         assert!(line("1,000 nodes: ready pods").contains("**missed**"));
         assert!(line("30,000 pods ready, s").contains("not measured"));
+    }
+
+    #[test]
+    fn small_rollout_does_not_count_for_the_targets_of_300_nodes() {
+        for (pods, expected) in [(108.0, None), (1_008.0, Some(400.0))] {
+            let metrics = Metrics::from([("pods".to_owned(), vec![pods]), ("p99".to_owned(), vec![400.0])]);
+            let data = Data::from([(Key::new("cluster", "rollout", 300, System::Barque), metrics)]);
+            let (_, latency, _) = cluster(&data).pop().unwrap();
+            assert_eq!(latency, expected, "{pods} pods");
+        }
     }
 
     #[test]
