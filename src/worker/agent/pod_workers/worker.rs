@@ -218,7 +218,11 @@ impl Worker {
 
     /// The time until the next sync without an event.
     fn pause(&self, plan: &Plan) -> Duration {
-        let longest = if self.context.options.saves_requests { HOLLOW_RESYNC_INTERVAL } else { CONFIG_AGE };
+        let longest = if self.context.options.saves_requests {
+            HOLLOW_RESYNC_INTERVAL
+        } else {
+            until_next_refresh(self.volumes_refreshed.elapsed())
+        };
         let planned = plan.wake_at.map(|at| Duration::try_from(at.duration_since(base::clock::now())));
         let pauses = [
             planned.map(Result::unwrap_or_default),
@@ -709,6 +713,12 @@ impl Worker {
     }
 }
 
+/// The time until a pod's volumes are due for a refresh, which syncs in between must not postpone. If the last refresh is
+/// older than the interval, the pod has nothing to refresh at present, and waits for a whole interval.
+fn until_next_refresh(since_refresh: Duration) -> Duration {
+    CONFIG_AGE.checked_sub(since_refresh).unwrap_or(CONFIG_AGE)
+}
+
 fn is_imported(image: &ImageState) -> bool {
     matches!(image, ImageState::Ready { provided, .. } if matches!(provided.provenance, Provenance::Imported(_)))
 }
@@ -731,6 +741,13 @@ async fn until_image_is_needless(mut desired: watch::Receiver<DesiredPod>, conta
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sync_between_two_refreshes_does_not_postpone_the_second() {
+        assert_eq!(until_next_refresh(Duration::ZERO), CONFIG_AGE);
+        assert_eq!(until_next_refresh(CONFIG_AGE * 3 / 4), CONFIG_AGE / 4);
+        assert_eq!(until_next_refresh(CONFIG_AGE * 2), CONFIG_AGE);
+    }
 
     #[tokio::test]
     async fn start_slots_are_granted_in_fifo_order_and_a_deleted_pod_stops_waiting() {
