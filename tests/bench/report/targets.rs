@@ -87,7 +87,7 @@ fn scale(data: &Data) -> Vec<Target> {
     };
     let rows = [
         ("1,000 nodes: 30,000 pods ready, s", "start", "pods_s", AtMost(120.0)),
-        ("1,000 nodes: a master's memory per running pod, KB", "start", "kb_per_pod", AtMost(15.0)),
+        ("1,000 nodes: a master's memory per running pod, KB", "start", "kb_per_pod", AtMost(14.0)),
         ("1,000 nodes: minutes held", "hold", "minutes", AtLeast(HOLD_MINUTES)),
         ("1,000 nodes: false NotReady meanwhile", "hold", "not_ready", AtMost(0.0)),
         ("1,000 nodes: elections meanwhile", "hold", "elections", AtMost(0.0)),
