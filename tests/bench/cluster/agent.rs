@@ -21,7 +21,7 @@ const ADDRESS: &str = "127.0.86.1";
 /// How long the agent may take to join and to create its router.
 const START: Duration = Duration::from_secs(180);
 
-/// The running agent. Dropping it removes its containers and its router.
+/// The running agent. Dropping it removes its containers, its volumes in memory and its router.
 pub struct RealAgent {
     process: Process,
     cluster: String,
@@ -85,6 +85,9 @@ impl Drop for RealAgent {
         // It may have ended by itself.
         let _ = self.process.kill();
         remove_containers(&self.cluster);
+        if let Err(error) = volumes::delete_memory_volumes(&self.cluster) {
+            eprintln!("bench: {error}");
+        }
         let removing = async || agent::remove_router(&self.cluster, NAME).await.map_err(failed("remove the router"));
         if let Err(error) = block_on(removing) {
             eprintln!("bench: {error}");
