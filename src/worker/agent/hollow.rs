@@ -58,8 +58,10 @@ pub struct FullTraffic {
     pub trust: Trust,
     /// Gets each view of the network.
     pub views: watch::Sender<Option<View>>,
-    /// The threads that follow the network. That work of hundreds of nodes would delay heartbeats on the agents' threads.
+    /// The threads that follow the network, so that this work of hundreds of nodes does not delay their pods.
     pub network_threads: Handle,
+    /// The threads that send heartbeats. A real node's heartbeat does not wait for the pods of hundreds of other nodes.
+    pub heartbeat_threads: Handle,
 }
 
 /// Runs a hollow node until `stopping`. `client` must use the node's client certificate.
@@ -110,12 +112,14 @@ pub fn run_hollow(
         let runtime: Arc<dyn Runtime> = Arc::new(runtime);
         let runtime = (runtime, facts.info.features);
         let context = Arc::new(Context::new(options, runtime, client, data_folder, events, allocatable, volumes));
+        let heartbeat_threads =
+            full_traffic.as_ref().map_or_else(Handle::current, |traffic| traffic.heartbeat_threads.clone());
         let spawn_host_tasks = |tasks: &TaskGroup, stopping: Stopping| {
             if let Some(traffic) = full_traffic {
                 spawn_traffic(&context, traffic, tasks, stopping);
             }
         };
-        run_node(context.clone(), facts, queued_events, stopping, spawn_host_tasks).await
+        run_node(context.clone(), facts, queued_events, heartbeat_threads, stopping, spawn_host_tasks).await
     })
 }
 

@@ -10,6 +10,7 @@ use identity::tls::ServerTls;
 use pods::events::{EventRecorder, QueuedEvent, post_events};
 use runtime::Runtime;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use crate::certificates::renew_certificates;
@@ -156,7 +157,9 @@ pub fn run(
                 tasks.spawn("gateway", async move { gateway.serve(listener, stopping).await });
             }
         };
-        let outcome = run_node(context.clone(), facts, queued_events, ending.stopping(), spawn_host_tasks).await;
+        let threads = Handle::current();
+        let outcome =
+            run_node(context.clone(), facts, queued_events, threads, ending.stopping(), spawn_host_tasks).await;
         let _ =
             tokio::time::timeout(crate::backups::CLEAN_UP_DEADLINE, Box::pin(crate::backups::clean_up(&context))).await;
         context.data_folder.pods.close();
@@ -169,6 +172,7 @@ pub(crate) async fn run_node(
     context: Arc<Context>,
     facts: NodeFacts,
     queued_events: mpsc::Receiver<QueuedEvent>,
+    heartbeat_threads: Handle,
     stopping: Stopping,
     spawn_host_tasks: impl FnOnce(&TaskGroup, Stopping),
 ) -> Result<(), Error> {
@@ -189,7 +193,10 @@ pub(crate) async fn run_node(
     tasks.spawn("node", Box::pin(registering));
     let (slowdown, slowed) = watch::channel(std::time::Duration::ZERO);
     let beating = node::send_heartbeats(context.clone(), registered_uid.clone(), slowdown, ending.stopping());
-    tasks.spawn("heartbeat", Box::pin(beating));
+    {
+        let _entered = heartbeat_threads.enter();
+        tasks.spawn("heartbeat", Box::pin(beating));
+    }
     tasks.spawn("lease", Box::pin(node::renew_lease(context.clone(), registered_uid, slowed, ending.stopping())));
     spawn_host_tasks(&tasks, ending.stopping());
     pod_workers::dispatch(context, floor, ending.stopping()).await;

@@ -1,8 +1,9 @@
 //! The simulated nodes, and when each of them gets an endpoint.
 //!
 //! Unlike those of `barque hollow`, they have the traffic and the two connections of a real agent, and appear in each
-//! other's watches of Nodes. They run on threads of their own, so that they do not delay the benchmark's watch of pods,
-//! and follow the network on further threads, so that this does not delay their heartbeats.
+//! other's watches of Nodes. They run on threads of their own, so that they do not delay the benchmark's watch of pods.
+//! Their pods, their views of the network and their heartbeats each have separate threads. Otherwise a heartbeat would
+//! wait behind the work of all nodes, and its node would become NotReady.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -54,6 +55,7 @@ pub struct Nodes {
     arrivals: Arrivals,
     agent_threads: Threads,
     network_threads: Threads,
+    heartbeat_threads: Threads,
 }
 
 /// A runtime that can be dropped within another.
@@ -84,9 +86,11 @@ impl Nodes {
             arrivals: Arrivals::default(),
             agent_threads: Threads::start("agents")?,
             network_threads: Threads::start("views")?,
+            heartbeat_threads: Threads::start("heartbeats")?,
         };
         let spawner = all.agent_threads.handle.clone();
         let network_threads = all.network_threads.handle.clone();
+        let heartbeat_threads = all.heartbeat_threads.handle.clone();
         let calls = Arc::new(Semaphore::new(CALLS_PARALLEL));
         let limits = SharedLimits::default();
         for index in 0..count {
@@ -97,10 +101,17 @@ impl Nodes {
             let first = index % masters.len();
             masters.rotate_left(first);
             let client = client(masters, tls::api_client(&trust, Some(certificate))?, &calls)?;
+            connect_on(&heartbeat_threads, &client).await?;
 
             let first_address = FIRST_ADDRESS + index as u32 * ADDRESSES_PER_NODE;
             let (sender, views) = watch::channel(None);
             let trust = Trust { clients: Arc::clone(&trust), serving: Arc::clone(&trust) };
+            let traffic = FullTraffic {
+                trust,
+                views: sender,
+                network_threads: network_threads.clone(),
+                heartbeat_threads: heartbeat_threads.clone(),
+            };
             let options = HollowOptions {
                 node: name.clone(),
                 // The runtime gives this address to no pod.
@@ -110,7 +121,7 @@ impl Nodes {
                 pods_max: PODS_MAX,
                 registered: watch::Sender::new(false),
                 limits: limits.clone(),
-                full_traffic: Some(FullTraffic { trust, views: sender, network_threads: network_threads.clone() }),
+                full_traffic: Some(traffic),
             };
             // The tasks of the container runtime belong to the nodes' threads too.
             let _entered = spawner.enter();
@@ -226,6 +237,14 @@ fn client(masters: Vec<Address>, tls: Arc<rustls::ClientConfig>, calls: &Arc<Sem
         ..client::Options::default()
     };
     Ok(Client::with_options(Endpoints::restore(masters, Vec::new())?, tls, options))
+}
+
+/// Opens the connection that carries a node's calls and heartbeats. It stays on the threads that have opened it.
+async fn connect_on(threads: &Handle, client: &Client) -> Result<(), Error> {
+    let client = client.clone();
+    let connecting = threads.spawn(async move { client.get("/version").await });
+    connecting.await.map_err(failed("connect a node"))??;
+    Ok(())
 }
 
 fn containers(node: &str, first_address: Ipv4Addr) -> Result<Sim, Error> {
