@@ -72,27 +72,29 @@ pub struct Arguments {
     no_agent: bool,
 }
 
-/// Runs the benchmark.
+/// Runs the benchmark. A failure ends only the run of its cluster; the first one is returned at the end.
 pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
     let workload =
         Workload { services: arguments.services.into(), replicas: arguments.replicas.into(), peers: arguments.peers };
     workload.check_fits(arguments.nodes.into())?;
+    let mut first_failure = Ok(());
     for run in options.runs(3) {
         for system in options.builds() {
             println!("cluster: {} nodes, {} pods, run {run}", arguments.nodes, workload.pods());
             let settings = Settings { heartbeats: true, ranges: RANGES, ..Settings::default() };
             let mut plane = Plane::start(system, options, settings).await?;
             let outcome = Box::pin(run_on(&mut plane, &workload, arguments, results)).await;
-            if outcome.is_err() {
+            if let Err(error) = &outcome {
+                eprintln!("bench: run {run} of {} failed: {error}", system.name());
                 match keep_logs(plane.folder()) {
                     Ok(folder) => eprintln!("bench: the logs are in {}", folder.display()),
                     Err(error) => eprintln!("bench: {error}"),
                 }
             }
-            outcome?;
+            first_failure = first_failure.and(outcome);
         }
     }
-    Ok(())
+    first_failure
 }
 
 async fn run_on(
