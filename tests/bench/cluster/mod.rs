@@ -72,7 +72,7 @@ pub struct Arguments {
     no_agent: bool,
 }
 
-/// Runs the benchmark. A failure ends only the run of its cluster; the first one is returned at the end.
+/// Runs the benchmark. Once its masters have started, a failure ends only that run; the first one is returned at the end.
 pub async fn measure(options: &Options, arguments: &Arguments, results: &mut Results) -> Result<(), Error> {
     let workload =
         Workload { services: arguments.services.into(), replicas: arguments.replicas.into(), peers: arguments.peers };
@@ -111,8 +111,8 @@ async fn run_on(
     results.record(key("steady", cluster.plane.system), &cluster.used_since(&before).await?)?;
 
     let metrics = Box::pin(cluster.roll_out(arguments.rolled.into())).await?;
-    results.record(key("rollout", cluster.plane.system), &metrics)?;
-    Box::pin(cluster.nodes.check_views()).await
+    Box::pin(cluster.nodes.check_views()).await?;
+    results.record(key("rollout", cluster.plane.system), &metrics)
 }
 
 /// Masters, nodes and applications.

@@ -239,7 +239,8 @@ fn client(masters: Vec<Address>, tls: Arc<rustls::ClientConfig>, calls: &Arc<Sem
     Ok(Client::with_options(Endpoints::restore(masters, Vec::new())?, tls, options))
 }
 
-/// Opens the connection that carries a node's calls and heartbeats. It stays on the threads that have opened it.
+/// Opens the connection that carries a node's calls and heartbeats. It stays on the threads that have opened it. If it
+/// breaks, the next one belongs to the threads of the first caller.
 async fn connect_on(threads: &Handle, client: &Client) -> Result<(), Error> {
     let client = client.clone();
     let connecting = threads.spawn(async move { client.get("/version").await });
