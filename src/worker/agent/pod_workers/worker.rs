@@ -191,7 +191,7 @@ impl Worker {
                 if self.first_status_due.is_none() {
                     drop(self.start_permit.take());
                 }
-                pause = self.pause(&plan);
+                pause = self.pause(&plan, start);
             }
             let pod = self.desired.borrow().pod.clone();
             tokio::select! {
@@ -217,11 +217,12 @@ impl Worker {
     }
 
     /// The time until the next sync without an event.
-    fn pause(&self, plan: &Plan) -> Duration {
+    fn pause(&self, plan: &Plan, sync_start: Instant) -> Duration {
         let longest = if self.context.options.saves_requests {
             HOLLOW_RESYNC_INTERVAL
         } else {
-            until_next_refresh(self.volumes_refreshed.elapsed())
+            // The refresh may have become due during the sync, after it was checked.
+            until_next_refresh(sync_start.saturating_duration_since(self.volumes_refreshed))
         };
         let planned = plan.wake_at.map(|at| Duration::try_from(at.duration_since(base::clock::now())));
         let pauses = [
