@@ -8,9 +8,9 @@ kind: Policy
 omitStages: [RequestReceived, ResponseStarted]
 
 rules:
-  # Probes, discovery, and the cluster's own heartbeats, usage reports, and questions about images and maintenance.
+  # Probes, discovery, and the cluster's own heartbeats, usage reports, checks of cached objects, and questions about images and maintenance.
   - level: None
-    nonResourceURLs: ["/healthz*", "/livez*", "/readyz*", "/version*", "/metrics", "/openapi/*", "/api*", "/barque/v1/heartbeat", "/barque/v1/status", "/barque/v1/usage", "/barque/v1/images/resolve", "/barque/v1/images/report", "/barque/v1/maintenance", "/barque/v1/maintenance/machine"]
+    nonResourceURLs: ["/healthz*", "/livez*", "/readyz*", "/version*", "/metrics", "/openapi/*", "/api*", "/barque/v1/heartbeat", "/barque/v1/status", "/barque/v1/usage", "/barque/v1/config-check", "/barque/v1/images/resolve", "/barque/v1/images/report", "/barque/v1/maintenance", "/barque/v1/maintenance/machine"]
 
   # Events and leases.
   - level: None

@@ -540,13 +540,12 @@ fn audit_attributes(audit: &AuditContext, route: &Result<Route, Status>, parts: 
 
 /// Whether a request may change something. Its caller must then learn the result, even if its credential has ended since.
 fn may_commit(route: &Result<Route, Status>, method: &Method) -> bool {
-    use BarqueApi::{BackupStore, Heartbeat, History, Plan, Undelete, Usage, Why};
+    use BarqueApi::{BackupStore, ConfigCheck, Heartbeat, History, Plan, Undelete, Usage, Why};
     match route {
         Ok(Route::Resource(target)) if target.subresource.as_deref() == Some("token") => false,
         // The backup store hands out passwords.
-        Ok(Route::Review(..) | Route::Barque(Why | Plan | History | Undelete | BackupStore | Heartbeat | Usage)) => {
-            false
-        }
+        Ok(Route::Review(..) | Route::Barque(Why | Plan | History | Undelete | BackupStore)) => false,
+        Ok(Route::Barque(Heartbeat | Usage | ConfigCheck)) => false,
         Ok(Route::Images(which)) if *which != ImageApi::Imports => false,
         _ => !method.is_safe(),
     }

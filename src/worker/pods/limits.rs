@@ -17,10 +17,17 @@ pub(crate) const EVENT_ATTEMPTS_MAX: u32 = 3;
 /// The interval in which mounted ConfigMaps and Secrets are updated, and the maximum age of the cached ones used for that.
 pub const CONFIG_AGE: Duration = Duration::from_secs(20);
 
+/// Cached ConfigMaps and Secrets that no pod has used for this long are not checked for changes.
+pub(crate) const CONFIG_UNUSED: Duration = CONFIG_AGE.saturating_mul(2);
+
+/// How long after a failed check for changes each ConfigMap and Secret is fetched. Small requests may still succeed.
+pub(crate) const CONFIG_CHECK_RETRY: Duration = Duration::from_secs(120);
+
 /// How long after a request that no master answered cached ConfigMaps and Secrets are used without another one.
 pub(crate) const CONFIG_RETRY: Duration = Duration::from_secs(10);
 
-/// Cached ConfigMaps and Secrets. When the cache is full the oldest one is removed.
+/// Cached ConfigMaps and Secrets. When the cache is full the least recently used one is removed. A check for
+/// changes may name all of them, which must fit the masters' limit (`apiserver/barque_api/config_check.rs`).
 pub(crate) const CONFIG_MAX: usize = 512;
 
 /// The largest ConfigMap or Secret: upstream's validation allows 1 MiB.

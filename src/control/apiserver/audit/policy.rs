@@ -393,6 +393,7 @@ mod tests {
             (person, path("post", "/barque/v1/join"), Level::Metadata),
             (node, path("post", "/barque/v1/heartbeat"), Level::None),
             (node, path("post", "/barque/v1/usage"), Level::None),
+            (node, path("post", "/barque/v1/config-check"), Level::None),
             (node, resource("patch", "pods/status", "n", "p"), Level::None),
             (node, resource("get", "secrets", "n", "s"), Level::Metadata),
             (node, resource("create", "events", "n", ""), Level::None),

@@ -5,6 +5,7 @@ pub mod access;
 mod api_names;
 pub mod backup_store;
 mod backups;
+pub mod config_check;
 mod encryption_keys;
 pub mod images;
 pub mod insight;
@@ -106,6 +107,7 @@ pub async fn answer(context: &RequestContext, which: BarqueApi, body: body::Inco
         (BarqueApi::Status, &Method::GET) => status(context).await,
         (BarqueApi::Heartbeat, &Method::POST) => heartbeat(context, body).await,
         (BarqueApi::Usage, &Method::POST) => usage::report(context, body).await,
+        (BarqueApi::ConfigCheck, &Method::POST) => config_check::answer(context, body).await,
         (BarqueApi::EncryptionKeys, &Method::GET) => encryption_keys::list(context).await,
         (BarqueApi::EncryptionKeys, &Method::POST) => encryption_keys::retire(context, body).await,
         (BarqueApi::Level, &Method::POST) => {
@@ -293,8 +295,13 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
                 Status::unavailable(format!("failed to deliver the heartbeat to the leader: {error}"))
             })?;
     }
-    // Older masters would log every usage report as a denied request, so agents wait for these invitations.
-    let mut answer = json!({"masters": context.api.cluster.masters(), "acceptsUsage": true, "servesPolicies": true});
+    // Older masters would log these requests as denied, so agents wait for the invitations.
+    let mut answer = json!({
+        "masters": context.api.cluster.masters(),
+        "acceptsUsage": true,
+        "servesPolicies": true,
+        "checksConfigs": true,
+    });
     if state.level() >= state::level::RUNTIME_HANDLERS {
         answer["enforcesRuntimeHandlers"] = json!(true);
     }

@@ -140,7 +140,8 @@ async fn heartbeat_needs_the_nodes_own_identity_and_join_needs_a_valid_token() {
     let world = World::new().await;
     let beat = |caller, body: &'static [u8]| world.send(caller, "POST", "/barque/v1/heartbeat", &[], body);
     let own = br#"{"node":"n1","uid":"u"}"#;
-    let expected = json!({"masters": ["https://m1:6443"], "acceptsUsage": true, "servesPolicies": true});
+    let expected =
+        json!({"masters": ["https://m1:6443"], "acceptsUsage": true, "servesPolicies": true, "checksConfigs": true});
     assert_eq!(beat(node("n1"), own).await.expect(200), expected);
     assert!(world.direct.liveness.has_heartbeat("n1", "u"));
     world.found("10.130.0.0/16");

@@ -9,6 +9,7 @@ mod auditing;
 mod bindings;
 mod certificates;
 mod compact_watches;
+mod config_checks;
 mod connections;
 mod contention;
 mod converting;

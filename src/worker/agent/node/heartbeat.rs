@@ -123,6 +123,7 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 context.network.set_encryption(&answer);
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 context.network.set_policies_served(answer["servesPolicies"] == true);
+                context.configs.set_history((answer["checksConfigs"] == true).then(|| cluster_history(context)));
                 set_enforcement(context, answer["enforcesRuntimeHandlers"] == true).await;
                 if let Some(runs) = answer[backup_model::api::HEARTBEAT_FIELD].as_array() {
                     context
@@ -199,9 +200,14 @@ fn slowdown_of(answer: &Value) -> Duration {
 fn image_heartbeat(context: &Context, sent: &Value, answer: &Value) -> Option<image_exchange::Heartbeat> {
     let version = answer[image_model::api::HEARTBEAT_FIELD].as_str()?.to_owned();
     let node_uid = sent["uid"].as_str().unwrap_or_default().to_owned();
-    let rollback = context.floor.seen().rollback.map_or(0, |rollback| rollback.number);
-    let history = format!("{node_uid} {} {rollback}", context.client.epoch().get());
+    let history = format!("{node_uid} {}", cluster_history(context));
     Some(image_exchange::Heartbeat { version, node_uid, history, slowdown: slowdown_of(answer) })
+}
+
+/// An identifier that changes with each restore or rollback of the cluster that the agent notices.
+fn cluster_history(context: &Context) -> String {
+    let rollback = context.floor.seen().rollback.map_or(0, |rollback| rollback.number);
+    format!("{} {rollback}", context.client.epoch().get())
 }
 
 /// The master of a response, if it accepts usage reports. Older masters would log each one as a denied request.

@@ -24,6 +24,9 @@ use super::fake_images::FakeImages;
 
 type Body = BoxBody<Bytes, !>;
 
+/// Where agents ask which ConfigMaps and Secrets are unchanged.
+pub(super) const CONFIG_CHECK: &str = "/barque/v1/config-check";
+
 /// The authority of all test clusters of this process.
 pub(super) static CLUSTER: LazyLock<Authority> = LazyLock::new(|| Authority::generate("scenario").unwrap());
 
@@ -46,6 +49,8 @@ pub(super) struct Cluster {
     pub interval_ms: Mutex<Option<u64>>,
     /// Whether the response to a heartbeat says that runtime handlers are enforced.
     pub enforces_handlers: AtomicBool,
+    /// The paths of the requests that have read a ConfigMap, or checked ConfigMaps for changes.
+    pub config_requests: Mutex<Vec<String>>,
     /// Prefixes of paths whose requests get the status 500.
     pub failing_paths: Mutex<Vec<&'static str>>,
     /// How many requests have got it.
@@ -75,6 +80,7 @@ impl Cluster {
             masters: Mutex::default(),
             interval_ms: Mutex::default(),
             enforces_handlers: AtomicBool::new(false),
+            config_requests: Mutex::default(),
             failing_paths: Mutex::default(),
             failed_requests: AtomicUsize::new(0),
             token_requests: Mutex::default(),
@@ -205,6 +211,13 @@ impl Cluster {
         Response::new(BodyExt::boxed(StreamBody::new(frames)))
     }
 
+    /// Whether an agent's copy of a ConfigMap or Secret is current.
+    fn is_unchanged(&self, cached: &Value) -> bool {
+        let [namespace, resource, name] = ["namespace", "resource", "name"].map(|key| cached[key].as_str().unwrap());
+        let Some(object) = self.get(&format!("/api/v1/namespaces/{namespace}/{resource}/{name}")) else { return false };
+        ["uid", "resourceVersion"].iter().all(|key| object["metadata"][key] == cached[key])
+    }
+
     fn answer(&self, method: &str, path: &str, query: &str, body: Value, strategic: bool) -> Response<Body> {
         if self.failing_paths.lock().unwrap().iter().any(|prefix| path.starts_with(*prefix)) {
             self.failed_requests.fetch_add(1, Ordering::Relaxed);
@@ -212,6 +225,9 @@ impl Cluster {
         }
         if let Some(answer) = self.images.lock().unwrap().answer(path, &body) {
             return Response::new(Full::new(Bytes::from(answer)).boxed());
+        }
+        if path == CONFIG_CHECK || is_in(path, "configmaps") {
+            self.config_requests.lock().unwrap().push(path.to_owned());
         }
         let (object_path, subresource) = match path.strip_suffix("/status") {
             Some(path) => (path, true),
@@ -223,10 +239,15 @@ impl Cluster {
                 let interval = *self.interval_ms.lock().unwrap();
                 let mut answer = json!({"masters": *self.masters.lock().unwrap(), "intervalMs": interval});
                 answer["enforcesRuntimeHandlers"] = json!(self.enforces_handlers.load(Ordering::Relaxed));
+                answer["checksConfigs"] = json!(true);
                 if let Some(version) = self.images.lock().unwrap().version {
                     answer[image_model::api::HEARTBEAT_FIELD] = json!(version.to_string());
                 }
                 reply(200, &answer)
+            }
+            "POST" if path == CONFIG_CHECK => {
+                let objects = body["objects"].as_array().unwrap().iter();
+                reply(200, &json!({"unchanged": Vec::from_iter(objects.map(|cached| self.is_unchanged(cached)))}))
             }
             "POST" if path == image_model::api::AUTHORIZE => reply(403, &json!({"reason": "Forbidden", "code": 403})),
             "GET" if path == "/readyz" => reply(200, &json!("ok")),

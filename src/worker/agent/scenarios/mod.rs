@@ -2,6 +2,7 @@
 //! masters.
 
 mod config;
+mod config_refresh;
 mod devices;
 mod docker;
 mod drivers;

@@ -1,8 +1,14 @@
 //! A cache of ConfigMaps and Secrets, which are fetched when a pod needs them.
+//!
+//! Pods refresh their mounted files periodically. For that, one request confirms all unchanged objects (`check`), and only
+//! the others are fetched again. Masters of older releases offer no such check, so then each object is fetched.
 
 use super::bundle::{ConfigBundle, ConfigData};
+use super::check::{self, CachedObject, Version};
 use super::references::ConfigRef;
-use crate::limits::{CONFIG_AGE, CONFIG_BYTES_MAX, CONFIG_DEADLINE, CONFIG_MAX, CONFIG_RETRY};
+use crate::limits::{
+    CONFIG_AGE, CONFIG_BYTES_MAX, CONFIG_CHECK_RETRY, CONFIG_DEADLINE, CONFIG_MAX, CONFIG_RETRY, CONFIG_UNUSED,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{Call, Client};
@@ -13,8 +19,18 @@ use tokio::time::Instant;
 
 /// A namespace, and an object in it.
 type Key = (String, ConfigRef);
-/// When the object was requested, and its data; `None` when it did not exist.
-type Entry = (Instant, Option<Arc<ConfigData>>);
+
+/// What is known about one object.
+struct Entry {
+    /// When the last request began that has fetched or confirmed the object.
+    current_at: Instant,
+    /// When a pod last asked for the object.
+    used_at: Instant,
+    /// `None` when the object did not exist.
+    data: Option<Arc<ConfigData>>,
+    /// `None` when the object cannot be checked for changes.
+    version: Option<Version>,
+}
 
 /// How old the content of an object may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,12 +51,28 @@ pub struct ConfigCache {
     entries: Mutex<HashMap<Key, Entry>>,
     /// When the last request failed, unless one has succeeded since.
     failed_at: Mutex<Option<Instant>>,
+    /// See [`Self::set_history`].
+    history: Mutex<Option<String>>,
+    /// The earliest time of the next check for changes. It stays locked during a check, so that pods share one.
+    next_check: tokio::sync::Mutex<Instant>,
 }
 
 impl ConfigCache {
     /// An empty cache.
     pub fn new(client: Arc<Client>) -> Self {
-        Self { client, entries: Mutex::default(), failed_at: Mutex::default() }
+        Self {
+            client,
+            entries: Mutex::default(),
+            failed_at: Mutex::default(),
+            history: Mutex::default(),
+            next_check: tokio::sync::Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Sets an identifier that changes with each restore or rollback of the cluster; `None` while the masters offer no
+    /// check for changes.
+    pub fn set_history(&self, history: Option<String>) {
+        *self.history.lock().unwrap_or_else(PoisonError::into_inner) = history;
     }
 
     /// The contents of `references` in `namespace`. Objects that do not exist are left out.
@@ -72,7 +104,11 @@ impl ConfigCache {
         freshness: Freshness,
     ) -> Result<Option<Arc<ConfigData>>, String> {
         let key = (namespace.to_owned(), reference.clone());
-        let entry = self.entries().get(&key).cloned();
+        let mut entry = self.use_entry(&key);
+        if freshness == Freshness::Recent && entry.as_ref().is_some_and(|(at, _)| at.elapsed() >= CONFIG_AGE) {
+            Box::pin(self.confirm_unchanged()).await;
+            entry = self.use_entry(&key);
+        }
         let cached = match (freshness, entry) {
             (Freshness::Since(since), Some((at, Some(data)))) if at > since => return Ok(Some(data)),
             (Freshness::Current | Freshness::Since(_), _) => None,
@@ -85,15 +121,13 @@ impl ConfigCache {
                 return Ok(data.clone());
             }
         }
-        let (plural, name) = match reference {
-            ConfigRef::ConfigMap(name) => ("configmaps", name),
-            ConfigRef::Secret(name) => ("secrets", name),
-        };
+        let (plural, name) = reference.resource_and_name();
         let call = Call::get(format!("/api/v1/namespaces/{namespace}/{plural}/{name}")).deadline(CONFIG_DEADLINE);
         let requested_at = Instant::now();
+        let history = self.history();
         let answer = self.client.json(call).await;
-        let is_answered = answer.as_ref().err().is_none_or(|error| error.code().is_some_and(|code| code < 500));
-        *self.failed_at.lock().unwrap_or_else(PoisonError::into_inner) = (!is_answered).then(Instant::now);
+        self.record_outcome(answer.as_ref().err());
+        let version = answer.as_ref().ok().and_then(|object| Version::of(object, history?));
         let data = match answer {
             Ok(object) => Some(Arc::new(data_of(&object, matches!(reference, ConfigRef::Secret(_)))?)),
             Err(error) if error.is_not_found() => None,
@@ -103,15 +137,85 @@ impl ConfigCache {
         };
         let mut entries = self.entries();
         // A slow response must not replace that of a later request.
-        if entries.get(&key).is_none_or(|(at, _)| *at <= requested_at) {
-            entries.insert(key, (requested_at, data.clone()));
+        if entries.get(&key).is_none_or(|entry| entry.current_at <= requested_at) {
+            entries.insert(key, Entry { current_at: requested_at, used_at: requested_at, data: data.clone(), version });
         }
         if entries.len() > CONFIG_MAX
-            && let Some(oldest) = entries.iter().min_by_key(|(_, (at, _))| *at).map(|(key, _)| key.clone())
+            && let Some(oldest) = entries.iter().min_by_key(|(_, entry)| entry.used_at).map(|(key, _)| key.clone())
         {
             entries.remove(&oldest);
         }
         Ok(data)
+    }
+
+    /// Marks an entry as used. Returns when it was last known to be current, and its data.
+    fn use_entry(&self, key: &Key) -> Option<(Instant, Option<Arc<ConfigData>>)> {
+        let mut entries = self.entries();
+        let entry = entries.get_mut(key)?;
+        entry.used_at = Instant::now();
+        Some((entry.current_at, entry.data.clone()))
+    }
+
+    /// Renews the age of all used entries that a master confirms as unchanged, at most once in `CONFIG_AGE`.
+    async fn confirm_unchanged(&self) {
+        let mut next_check = self.next_check.lock().await;
+        if Instant::now() < *next_check || self.has_just_failed() {
+            return;
+        }
+        let objects = self.objects_to_check();
+        if objects.is_empty() {
+            return;
+        }
+        let requested_at = Instant::now();
+        match check::unchanged(&self.client, objects).await {
+            Ok(unchanged) => {
+                self.renew(unchanged, requested_at);
+                *next_check = requested_at + CONFIG_AGE;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "failed to check ConfigMaps and Secrets for changes, fetching each");
+                self.record_outcome(Some(&error));
+                *next_check = requested_at + CONFIG_CHECK_RETRY;
+            }
+        }
+    }
+
+    /// The used entries that were read since the cluster's last restore or rollback.
+    fn objects_to_check(&self) -> Vec<CachedObject> {
+        let Some(history) = self.history() else { return Vec::new() };
+        let mut objects = Vec::new();
+        for ((namespace, reference), entry) in self.entries().iter() {
+            if let Some(version) = &entry.version
+                && version.history == history
+                && entry.used_at.elapsed() < CONFIG_UNUSED
+            {
+                let version = version.clone();
+                objects.push(CachedObject { namespace: namespace.clone(), reference: reference.clone(), version });
+            }
+        }
+        objects
+    }
+
+    /// Records that these versions were current at `confirmed_at`. An entry may have been replaced since.
+    fn renew(&self, objects: Vec<CachedObject>, confirmed_at: Instant) {
+        let mut entries = self.entries();
+        for CachedObject { namespace, reference, version } in objects {
+            if let Some(entry) = entries.get_mut(&(namespace, reference))
+                && entry.version == Some(version)
+            {
+                entry.current_at = entry.current_at.max(confirmed_at);
+            }
+        }
+    }
+
+    /// Records whether a master has answered a request that ended with this error, or without one.
+    fn record_outcome(&self, error: Option<&client::Error>) {
+        let is_answered = error.is_none_or(|error| error.code().is_some_and(|code| code < 500));
+        *self.failed_at.lock().unwrap_or_else(PoisonError::into_inner) = (!is_answered).then(Instant::now);
+    }
+
+    fn history(&self) -> Option<String> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn entries(&self) -> std::sync::MutexGuard<'_, HashMap<Key, Entry>> {

@@ -16,6 +16,16 @@ pub enum ConfigRef {
     Secret(String),
 }
 
+impl ConfigRef {
+    /// The object's resource, as in paths of the API, and its name.
+    pub(super) fn resource_and_name(&self) -> (&'static str, &str) {
+        match self {
+            Self::ConfigMap(name) => ("configmaps", name),
+            Self::Secret(name) => ("secrets", name),
+        }
+    }
+}
+
 /// The properties of a service account token that is bound to its pod.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenSpec {
