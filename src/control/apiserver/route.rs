@@ -7,7 +7,6 @@ use network_model::{pod_encryption, policies};
 use objects::{Kind, Status};
 use registry::Target;
 
-use crate::barque_api::config_check;
 use crate::describe::discovery;
 use crate::http::query::{free_name, path_segment};
 use crate::outbound::aggregation::Delegate;
@@ -192,7 +191,7 @@ pub fn parse(path: &str, find: &FindKind<'_>) -> Result<Route, Status> {
         "/barque/v1/join" => return Ok(Route::Barque(BarqueApi::Join)),
         "/barque/v1/heartbeat" => return Ok(Route::Barque(BarqueApi::Heartbeat)),
         "/barque/v1/usage" => return Ok(Route::Barque(BarqueApi::Usage)),
-        config_check::PATH => return Ok(Route::Barque(BarqueApi::ConfigCheck)),
+        objects::config_check::PATH => return Ok(Route::Barque(BarqueApi::ConfigCheck)),
         policies::feed::PATH => return Ok(Route::Barque(BarqueApi::Policies)),
         "/barque/v1/keys" => return Ok(Route::Barque(BarqueApi::EncryptionKeys)),
         "/barque/v1/keys/replace" => return Ok(Route::Barque(BarqueApi::KeyReplacement)),

@@ -8,6 +8,7 @@ pub mod allocation;
 pub mod canonical;
 pub mod columns;
 pub mod conditions;
+pub mod config_check;
 pub mod custom;
 pub mod defaulting;
 pub mod error;

@@ -300,7 +300,7 @@ async fn heartbeat(context: &RequestContext, body: body::Incoming) -> Result<Res
         "masters": context.api.cluster.masters(),
         "acceptsUsage": true,
         "servesPolicies": true,
-        "checksConfigs": true,
+        objects::config_check::HEARTBEAT_FIELD: true,
     });
     if state.level() >= state::level::RUNTIME_HANDLERS {
         answer["enforcesRuntimeHandlers"] = json!(true);

@@ -1,7 +1,7 @@
 //! Agents ask which of their cached ConfigMaps and Secrets are unchanged.
 
 use super::*;
-use crate::barque_api::config_check::PATH;
+use objects::config_check::PATH;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/d/configmaps";
 

@@ -123,7 +123,8 @@ async fn send(context: &Context, body: &Value, deadline: Duration, slowdown: &wa
                 context.network.set_encryption(&answer);
                 context.network.set_ranges(ClusterRanges::read(&answer));
                 context.network.set_policies_served(answer["servesPolicies"] == true);
-                context.configs.set_history((answer["checksConfigs"] == true).then(|| cluster_history(context)));
+                let checks_configs = answer[objects::config_check::HEARTBEAT_FIELD] == true;
+                context.configs.set_history(checks_configs.then(|| cluster_history(context)));
                 set_enforcement(context, answer["enforcesRuntimeHandlers"] == true).await;
                 if let Some(runs) = answer[backup_model::api::HEARTBEAT_FIELD].as_array() {
                     context

@@ -88,7 +88,7 @@ async fn each_config_map_is_read_from_masters_that_offer_no_check() {
 async fn each_config_map_is_read_after_a_failed_check() {
     let site = Site::start(Some("first")).await;
     site.cluster.failing_paths.lock().unwrap().push(CONFIG_CHECK);
-    assert_eq!(site.refresh().await.1, [""; 0], "nobody waits for a second failure");
+    assert_eq!(site.refresh().await.1, [path("a"), path("b")]);
     set_colour(&site.cluster, "b", "green");
     assert_eq!(site.refresh().await, (["red".into(), "green".into()], vec![path("a"), path("b")]));
     assert_eq!(site.cluster.failed_requests.load(Ordering::Relaxed), 1);
@@ -126,7 +126,9 @@ async fn refresh_keeps_the_last_values_while_no_master_answers() {
 
 #[tokio::test]
 async fn agent_checks_a_mounted_config_map_and_mounts_its_change() {
-    let (dir, sim, cluster) = (tempfile::tempdir().unwrap(), sim(), Cluster::at(10));
+    let dir = tempfile::tempdir().unwrap();
+    let sim = sim();
+    let cluster = Cluster::at(10);
     let master = Master::start(&cluster).await;
     let agent = Agent::start(dir.path(), &sim, &[master.address]).await;
     // The second heartbeat follows the response to the first, which offers the check.

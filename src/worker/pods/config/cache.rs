@@ -20,7 +20,7 @@ use tokio::time::Instant;
 /// A namespace, and an object in it.
 type Key = (String, ConfigRef);
 
-/// What is known about one object.
+/// A cached ConfigMap or Secret, and its age.
 struct Entry {
     /// When the last request began that has fetched or confirmed the object.
     current_at: Instant,
@@ -121,7 +121,8 @@ impl ConfigCache {
                 return Ok(data.clone());
             }
         }
-        let (plural, name) = reference.resource_and_name();
+        let (resource, name) = reference.resource_and_name();
+        let plural = resource.plural();
         let call = Call::get(format!("/api/v1/namespaces/{namespace}/{plural}/{name}")).deadline(CONFIG_DEADLINE);
         let requested_at = Instant::now();
         let history = self.history();
@@ -174,7 +175,10 @@ impl ConfigCache {
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to check ConfigMaps and Secrets for changes, fetching each");
-                self.record_outcome(Some(&error));
+                // A master that has rejected the check may still serve single objects.
+                if error.code().is_none() {
+                    self.record_outcome(Some(&error));
+                }
                 *next_check = requested_at + CONFIG_CHECK_RETRY;
             }
         }

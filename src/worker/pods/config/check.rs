@@ -2,6 +2,7 @@
 
 use client::{Call, Client};
 use http::Method;
+use objects::config_check;
 use serde_json::{Value, json};
 
 use super::references::ConfigRef;
@@ -32,21 +33,31 @@ impl Version {
     }
 }
 
-/// Those of `objects` that a master has in the same version.
+impl CachedObject {
+    fn to_request(&self) -> config_check::CachedObject {
+        let (resource, name) = self.reference.resource_and_name();
+        config_check::CachedObject {
+            resource,
+            namespace: self.namespace.clone(),
+            name: name.to_owned(),
+            uid: self.version.uid.clone(),
+            resource_version: self.version.resource_version.clone(),
+        }
+    }
+}
+
+/// Returns the objects that a master has in the same version. A malformed response confirms none.
 pub(super) async fn unchanged(client: &Client, objects: Vec<CachedObject>) -> Result<Vec<CachedObject>, client::Error> {
-    let describe = |object: &CachedObject| {
-        let (resource, name) = object.reference.resource_and_name();
-        json!({
-            "resource": resource,
-            "namespace": object.namespace,
-            "name": name,
-            "uid": object.version.uid,
-            "resourceVersion": object.version.resource_version,
-        })
+    let request = config_check::Request { objects: objects.iter().map(CachedObject::to_request).collect() };
+    let call = Call::new(Method::POST, config_check::PATH).json(&json!(request)).deadline(CONFIG_DEADLINE).repeatable();
+    let Ok(config_check::Response { unchanged }) = serde_json::from_value(client.json(call).await?) else {
+        return Ok(Vec::new());
     };
-    let request = json!({"objects": Vec::from_iter(objects.iter().map(describe))});
-    let call = Call::new(Method::POST, "/barque/v1/config-check").json(&request).deadline(CONFIG_DEADLINE).repeatable();
-    let answer = client.json(call).await?;
-    let verdicts = answer["unchanged"].as_array().into_iter().flatten();
-    Ok(objects.into_iter().zip(verdicts).filter(|(_, verdict)| **verdict == true).map(|(object, _)| object).collect())
+    let mut confirmed = Vec::new();
+    for (object, is_unchanged) in objects.into_iter().zip(unchanged) {
+        if is_unchanged {
+            confirmed.push(object);
+        }
+    }
+    Ok(confirmed)
 }

@@ -2,6 +2,7 @@
 
 use crate::view;
 use k8s_openapi::api::core::v1::{Container, Pod, ServiceAccountTokenProjection};
+use objects::config_check::ConfigResource;
 use std::collections::BTreeSet;
 
 /// How long a token is valid where its source does not say, as upstream's defaulting has it.
@@ -17,11 +18,11 @@ pub enum ConfigRef {
 }
 
 impl ConfigRef {
-    /// The object's resource, as in paths of the API, and its name.
-    pub(super) fn resource_and_name(&self) -> (&'static str, &str) {
+    /// The object's resource and name.
+    pub(super) fn resource_and_name(&self) -> (ConfigResource, &str) {
         match self {
-            Self::ConfigMap(name) => ("configmaps", name),
-            Self::Secret(name) => ("secrets", name),
+            Self::ConfigMap(name) => (ConfigResource::ConfigMaps, name),
+            Self::Secret(name) => (ConfigResource::Secrets, name),
         }
     }
 }
