@@ -7,10 +7,10 @@ from harness.cluster import Cluster, join_command
 from harness.host_images import POSTGRES, TRAEFIK, with_images
 from harness.lab import Lab
 from harness.machine import Machine
+from harness.manual import manual
 from harness.process import until
 
 from .install import interrupt
-from .replacement import manual
 
 DATABASE = """[ -s /data/rows/PG_VERSION ] || initdb --pgdata /data/rows --auth trust --no-locale
 exec postgres -D /data/rows -c jit=off -c unix_socket_directories=/tmp"""
@@ -66,13 +66,13 @@ def test_recovery_file_brings_back_database_and_ingress_on_new_machines(lab: Lab
 
         new = with_images(lab.fresh(3))
         new[0].write("/root/recovery.json", recovery, "600")
-        init, join, resume = manual("operate/restore-cluster.md", "Restore the whole cluster").splitlines()
+        init, resume = manual("operate/restore-cluster.md", "Restore the whole cluster").splitlines()
         for step in "Downloading the cluster", "Restoring the cluster":
             interrupt(new[0], "barque init --restore /root/recovery.json", step, "KILL")
         started = time.monotonic()
-        token = join_command(new[0].out(f"cd /root; {init}")).split()[-1]
+        join = join_command(new[0].out(f"cd /root; {init}"))
         for machine in new[1:]:
-            machine.run(join.replace("TOKEN", token))
+            machine.run(join)
         await_page(new[2])
         lab.measure("from `barque init --restore` to the first page", time.monotonic() - started)
         assert "report is resumed" in new[0].out(resume)

@@ -7,11 +7,11 @@ from harness.fleet import Fleet
 from harness.installation import assert_on_release
 from harness.lab import Lab
 from harness.load import api_writes, no_container_restarts
+from harness.manual import manual, manual_blocks
 from harness.operations import Exit, Operations
 from harness.process import Result, until
 from harness.releases import after
 
-from .replacement import manual, manual_blocks
 from .upgrade import RELEASE_0_4_0
 
 GUIDE = "operate/upgrades.md"

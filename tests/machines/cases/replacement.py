@@ -2,26 +2,14 @@
 
 import json
 import re
-import textwrap
 
-from harness import manifests, root
+from harness import manifests
 from harness.cluster import Cluster, join_command
 from harness.lab import Lab
 from harness.machine import Machine
+from harness.manual import manual
 from harness.process import until
 from harness.traffic import assert_pods_reach_each_other
-
-
-def manual(page: str, heading: str) -> str:
-    """The commands of all `sh` blocks in a section of the manual."""
-    return "".join(manual_blocks(page, heading))
-
-
-def manual_blocks(page: str, heading: str) -> list[str]:
-    section = (root.CHECKOUT / "docs" / page).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    blocks = re.findall(r"(?ms)^ *```sh\n(.*?)^ *```$", section)
-    assert blocks, f"{page}: no commands in {heading}"
-    return [textwrap.dedent(block) for block in blocks]
 
 
 def with_database(master: Machine, node: Machine) -> Cluster:
@@ -77,7 +65,7 @@ def test_a_database_starts_elsewhere_after_its_node_is_lost(lab: Lab) -> None:
     cluster = with_database(master, node)
     master.run(cluster.token("node"))
     node.power_cut()
-    master.run(manual("workloads/volume-maintenance.md", "A node is lost permanently").replace("node-2", node.name))
+    master.run(manual("workloads/volume-maintenance.md", "A node is lost permanently").replace("m3", node.name))
     (pod,) = cluster.ready_pods("db", 1)
     assert pod["spec"]["nodeName"] == master.name
     assert not cluster.exec("db-0", "ls /data").stdout
