@@ -71,6 +71,10 @@ FULL_LINTS := $(LINTS) rustdoc
 # Runs phases, and ends with the time of each phase and each feature, and with the slowest and the failed tests.
 RUN_PHASES := $(IN_TREE) tests/tools/timings.py --reports $(BARQUE_BUILD)/reports
 
+# With CI=true, Cargo would ignore the profile's `incremental`, and so compile the workspace a second time.
+test test-full test-docker: export CARGO_INCREMENTAL := 1
+differential-%: export CARGO_INCREMENTAL := 1
+
 # What CI runs: the linters, and the tests that tests/tiers.toml puts into the default tier.
 test: tools-build tools-lint
 	@$(RUN_PHASES) --budget tools $(LINTS) build tests
