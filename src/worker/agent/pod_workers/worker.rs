@@ -222,7 +222,8 @@ impl Worker {
             HOLLOW_RESYNC_INTERVAL
         } else {
             // The refresh may have become due during the sync, after it was checked.
-            until_next_refresh(sync_start.saturating_duration_since(self.volumes_refreshed))
+            let after_sync_start = until_next_refresh(sync_start.saturating_duration_since(self.volumes_refreshed));
+            after_sync_start.saturating_sub(sync_start.elapsed())
         };
         let planned = plan.wake_at.map(|at| Duration::try_from(at.duration_since(base::clock::now())));
         let pauses = [

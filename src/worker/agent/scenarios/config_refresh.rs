@@ -95,6 +95,13 @@ async fn each_config_map_is_read_after_a_failed_check() {
 }
 
 #[tokio::test]
+async fn each_config_map_is_read_after_a_check_without_a_response() {
+    let site = Site::start(Some("first")).await;
+    site.cluster.ignores_config_checks.store(true, Ordering::Relaxed);
+    assert_eq!(site.refresh().await.1, [path("a"), path("b")]);
+}
+
+#[tokio::test]
 async fn each_config_map_is_read_once_after_a_rollback() {
     let site = Site::start(Some("first")).await;
     site.cache.set_history(Some("second".to_owned()));

@@ -51,6 +51,8 @@ pub(super) struct Cluster {
     pub enforces_handlers: AtomicBool,
     /// The paths of the requests that have read a ConfigMap, or checked ConfigMaps for changes.
     pub config_requests: Mutex<Vec<String>>,
+    /// Whether checks of ConfigMaps for changes get no response.
+    pub ignores_config_checks: AtomicBool,
     /// Prefixes of paths whose requests get the status 500.
     pub failing_paths: Mutex<Vec<&'static str>>,
     /// How many requests have got it.
@@ -81,6 +83,7 @@ impl Cluster {
             interval_ms: Mutex::default(),
             enforces_handlers: AtomicBool::new(false),
             config_requests: Mutex::default(),
+            ignores_config_checks: AtomicBool::new(false),
             failing_paths: Mutex::default(),
             failed_requests: AtomicUsize::new(0),
             token_requests: Mutex::default(),
@@ -402,6 +405,9 @@ async fn handle(cluster: Arc<Cluster>, request: Request<Incoming>) -> Result<Res
         cluster.statuses.fetch_add(1, Ordering::SeqCst);
         let takes = *cluster.status_write.lock().unwrap();
         tokio::time::sleep(takes).await;
+    }
+    if path == CONFIG_CHECK && cluster.ignores_config_checks.load(Ordering::Relaxed) {
+        std::future::pending::<()>().await;
     }
     let strategic = head.headers.get("content-type").is_some_and(|it| it == "application/strategic-merge-patch+json");
     Ok(cluster.answer(head.method.as_str(), head.uri.path(), head.uri.query().unwrap_or_default(), body, strategic))

@@ -51,7 +51,7 @@ pub struct ConfigCache {
     entries: Mutex<HashMap<Key, Entry>>,
     /// When the last request failed, unless one has succeeded since.
     failed_at: Mutex<Option<Instant>>,
-    /// See [`Self::set_history`].
+    /// Identifies the cluster's history since its last restore or rollback; `None` while the masters offer no check.
     history: Mutex<Option<String>>,
     /// The earliest time of the next check for changes. It stays locked during a check, so that pods share one.
     next_check: tokio::sync::Mutex<Instant>,
@@ -175,10 +175,6 @@ impl ConfigCache {
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to check ConfigMaps and Secrets for changes, fetching each");
-                // A master that has rejected the check may still serve single objects.
-                if error.code().is_none() {
-                    self.record_outcome(Some(&error));
-                }
                 *next_check = requested_at + CONFIG_CHECK_RETRY;
             }
         }
