@@ -1,12 +1,13 @@
 //! The workloads that name an image. The state has no index of images, so these queries scan all pods: they are for the
 //! commands of administrators, and not for events.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use image_model::Reference;
 use image_model::api::Workload;
-use objects::Key;
+use messages::rollbacks::PROVEN;
+use objects::{CompactSort, Key};
 use serde::Deserialize;
 use state::{State, Stored};
 use views::View;
@@ -42,6 +43,41 @@ struct PodTemplate {
     spec: PodSpec,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RevisionView {
+    metadata: RevisionMeta,
+    status: RevisionStatus,
+}
+
+impl View for RevisionView {}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RevisionMeta {
+    annotations: RevisionAnnotations,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RevisionAnnotations {
+    #[serde(rename = "deployment.kubernetes.io/revision")]
+    revision: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RevisionStatus {
+    conditions: Vec<Condition>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    r#type: String,
+    status: String,
+}
+
 /// The pods that name an image, and have neither finished nor been deleted.
 pub fn pods_naming<'a>(state: &'a State, name: &'a Reference) -> impl Iterator<Item = &'a Arc<Stored>> {
     state.list(&"pods".into()).filter(move |pod| {
@@ -50,7 +86,7 @@ pub fn pods_naming<'a>(state: &'a State, name: &'a Reference) -> impl Iterator<I
     })
 }
 
-/// The workloads whose pods or templates name an image.
+/// The workloads whose pods or templates name an image, and the Deployments that would roll back to it.
 pub fn workloads_using(state: &State, name: &Reference) -> BTreeSet<Workload> {
     let mut workloads: BTreeSet<Workload> = pods_naming(state, name).map(|pod| workload_of(state, pod)).collect();
     for (resource, kind) in TEMPLATED {
@@ -60,7 +96,31 @@ pub fn workloads_using(state: &State, name: &Reference) -> BTreeSet<Workload> {
             }
         }
     }
+    for (deployment, set) in rollback_targets(state) {
+        if template_names(set, name) {
+            workloads.insert(deployment);
+        }
+    }
     workloads
+}
+
+/// The newest proven ReplicaSet of each Deployment that has one. A failed release returns to that set.
+fn rollback_targets(state: &State) -> BTreeMap<Workload, &Arc<Stored>> {
+    let mut proven = Vec::new();
+    for set in state.list(&"replicasets.apps".into()) {
+        let RevisionView { metadata, status } = set.decode().unwrap_or_default();
+        let is_proven = status.conditions.iter().any(|it| it.r#type == PROVEN && it.status == "True");
+        if is_proven && let Some(owner) = set.meta().controller() {
+            let revision: u64 = metadata.annotations.revision.parse().unwrap_or_default();
+            proven.push((revision, workload(set, &owner.kind, &owner.name), set));
+        }
+    }
+    proven.compact_sort_by_key(|(revision, ..)| *revision);
+    let mut targets = BTreeMap::new();
+    for (_, deployment, set) in proven {
+        targets.insert(deployment, set);
+    }
+    targets
 }
 
 /// The top-level controller of a stored pod, or the pod itself.

@@ -200,6 +200,32 @@ async fn name_in_use_is_removed_only_by_force() {
 }
 
 #[tokio::test]
+async fn name_is_in_use_while_a_failed_release_would_roll_back_to_it() {
+    let one = image("1");
+    let site = site_with(&[&one]).await;
+    site.commit(&one, &["a", "b"]).await.expect(200);
+    let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "u", "controller": true});
+    let store_revision = |revision: &str, image: &str, proven: &str| {
+        let name = format!("web-{revision}");
+        site.store(&json!({"apiVersion": "apps/v1", "kind": "ReplicaSet",
+            "metadata": {"name": name, "namespace": "d", "uid": name, "ownerReferences": [owner],
+                "annotations": {"deployment.kubernetes.io/revision": revision}},
+            "spec": {"template": {"spec": {"containers": [{"name": "main", "image": image}]}}},
+            "status": {"conditions": [{"type": "Proven", "status": proven}]}}));
+    };
+
+    store_revision("8", "app:1", "True");
+    store_revision("9", "app:2", "Unknown");
+    assert_refused(
+        &site.call(admin(), "DELETE", api::IMAGES, &removal(false)).await,
+        409,
+        "used by Deployment d/web. ",
+    );
+    store_revision("10", "app:3", "True");
+    site.call(admin(), "DELETE", api::IMAGES, &removal(false)).await.expect(200);
+}
+
+#[tokio::test]
 async fn right_to_import_does_not_reveal_the_workloads_of_other_namespaces() {
     let one = image("1");
     let site = site_with(&[&one]).await;
