@@ -199,7 +199,7 @@ endif
 # Ends a script of `sh -c`: runs the arguments after the script in the checkout.
 # So a program is used under the lock of its build, and no other checkout replaces it.
 IN_CHECKOUT := cd "$(CURDIR)" && exec "$$0" "$$@"
-chaos: tools-build tools-test
+chaos: tools-build $(if $(filter year,$(firstword $(CHAOS))),tools-test-machines,tools-test)
 	$(if $(filter 1,$(RELEASE)),,@echo 'chaos: this is the development build; limits on time and memory are meant for RELEASE=1.')
 	$(WITH_PROGRAM) $(IN_TREE) sh -c '$(BUILD_TESTED) --bin chaos --bin flawed && $(IN_CHECKOUT)' $(TESTED)/chaos $(CHAOS)
 

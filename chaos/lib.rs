@@ -10,6 +10,8 @@ pub mod fleet;
 pub mod lease;
 mod lost_row;
 pub mod network;
+mod page;
+pub mod year;
 
 pub use campaign::Flaw;
 pub use check::{self, history};

@@ -17,6 +17,7 @@ use harness::{Cluster, Error, Shape, interruption, world};
 use scenario::lease::Lease;
 use scenario::network::Network;
 use scenario::overload::Overload;
+use scenario::year::Year;
 use scenario::{
     absence, api, backup, busy, database, followers, idle, leader, node, recovery, removal, repair, upgrade,
 };
@@ -94,6 +95,8 @@ enum What {
     /// StatefulSet pods with a failover lease, whose agents are cut off, frozen and killed: none may run twice; as root,
     /// with Docker
     Lease(Lease),
+    /// A shop on five machines lives through a year's releases, mistakes and accidents; as root, with Docker
+    Year(Year),
     /// kubectl writes through the floating address of the API while masters die, hang and are cut off
     ApiAddress {
         /// Rounds of all faults
@@ -236,9 +239,9 @@ fn main() -> ExitCode {
                 | What::Overload(_)
         )
     );
-    let outcome = interruption::listen().and_then(|()| network(cli.what.as_ref())).and_then(|held| {
+    let outcome = interruption::listen().and_then(|()| with_docker(cli.what.as_ref())).and_then(|held| {
         // The machine's engine is out of reach from a world of its own: what needs it comes before.
-        if !held || matches!(cli.what, Some(What::Network(_) | What::Lease(_))) {
+        if !held || matches!(cli.what, Some(What::Network(_) | What::Lease(_) | What::Year(_))) {
             return Ok(held);
         }
         interruption::check()?;
@@ -262,11 +265,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the scenarios of the pod network and of failover leases, if they are wanted.
-fn network(what: Option<&What>) -> Result<bool, Error> {
+/// Runs the scenarios that need this machine's Docker, if they are wanted.
+fn with_docker(what: Option<&What>) -> Result<bool, Error> {
     match what {
         Some(What::Network(network)) => network.run(),
         Some(What::Lease(lease)) => lease.run(),
+        Some(What::Year(year)) => year.run(),
         None if !world::is_entered() => Ok(Network::short().run()? && Lease::short().run()?),
         _ => Ok(true),
     }
@@ -327,7 +331,7 @@ async fn run(what: Option<What>) -> Result<bool, Error> {
         What::Removal { runs } => removal::measure(*runs).await,
         What::Busy { minutes, loops } => busy(*minutes, *loops).await,
         // It has run already.
-        What::Network(_) | What::Lease(_) => Ok(true),
+        What::Network(_) | What::Lease(_) | What::Year(_) => Ok(true),
         What::Timers { sync_ms } => campaign::sweep(sync_ms).await,
         What::Numbers(how)
         | What::Leader(how)

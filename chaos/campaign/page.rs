@@ -1,9 +1,9 @@
-//! A campaign's report as one HTML file, without scripts or other files. Pure.
+//! A campaign's report. Pure.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use maud::{DOCTYPE, Html, html};
+use maud::{Html, html};
 
 use super::faults::Fault;
 use super::report::{FAULTS, Report};
@@ -11,10 +11,10 @@ use super::timeline::{Outcome, Timeline};
 use super::{Moment, damaged_snapshots, flipped_bits, half_open, hung_disk, integrity, large_objects, slow_links};
 use crate::check::{self, Finding, Verdict};
 use crate::fleet::FileKind;
+use crate::page::{TimeAxis, WIDTH, document, table};
 
 const LEFT: f64 = 70.0;
 const TOP: f64 = 26.0;
-const WIDTH: f64 = 1100.0;
 const HEIGHT: f64 = 320.0;
 const LANE: f64 = 20.0;
 /// The latency axis, in powers of ten milliseconds.
@@ -73,22 +73,6 @@ const RULES: [Rule; 30] = [
     ),
 ];
 
-const STYLE: &str = "
-:root { color-scheme: light dark; --line: #8884; --muted: #778; --answered: #2f7ae5; --failed: #e0342f; --unknown: #d98a00; --held: #1f9250 }
-body { max-width: 1200px; margin: 32px auto; padding: 0 20px; font: 14px/1.5 Inter, system-ui, sans-serif }
-h1 { margin: 0; font-size: 24px } h2 { margin: 28px 0 8px; font-size: 16px } p { margin: 4px 0 }
-.muted, th { color: var(--muted) } .held { color: var(--held) } .violated { color: var(--failed); font-weight: 600 }
-svg { width: 100% } text { fill: var(--muted); font-size: 12px } .grid { stroke: var(--line) }
-.fault { fill: #d98a0026 } .tenure { fill: var(--held) } .leaderless { fill: #e0342f1c }
-path { fill: none; stroke-linecap: round; stroke-width: 3.5 } path.answered { stroke: var(--answered); stroke-width: 1.6; opacity: .55 }
-path.failed { stroke: var(--failed) } path.unknown { stroke: var(--unknown) }
-b.answered { color: var(--answered) } b.failed { color: var(--failed) } b.unknown { color: var(--unknown) }
-.rules { display: grid; grid-template-columns: repeat(auto-fill, minmax(270px, 1fr)); gap: 0 24px }
-.rules p { display: flex; justify-content: space-between; margin: 0; padding: 3px 0; border-bottom: 1px solid var(--line) }
-table { border-collapse: collapse } th, td { padding: 3px 20px 3px 0; text-align: right; border-bottom: 1px solid var(--line) }
-th:first-child, td:first-child, .log td, .log th { text-align: left }
-pre { padding: 12px; overflow: auto; border-left: 3px solid var(--failed); background: #8881; font-size: 12px }";
-
 fn is_of((name, others, _): &Rule, finding: &Finding) -> bool {
     finding.rule == *name || others.iter().any(|prefix| finding.rule.starts_with(prefix))
 }
@@ -107,15 +91,6 @@ fn result(report: &Report, rule: &Rule) -> (&'static str, &'static str) {
     }
 }
 
-fn table(headings: &[&str], rows: &[Vec<String>]) -> Html {
-    html! {
-        table {
-            tr { @for heading in headings { th { (heading) } } }
-            @for row in rows { tr { @for cell in row { td { (cell) } } } }
-        }
-    }
-}
-
 /// The page. `subject` says what was run.
 pub fn render(report: &Report, subject: &str) -> String {
     let (timeline, findings) = (&report.timeline, report.verdict.findings());
@@ -126,35 +101,28 @@ pub fn render(report: &Report, subject: &str) -> String {
         Verdict::Violated(_) => ("violated", "✕ A rule was violated"),
         Verdict::Undecided(_) => ("violated", "? Undecided, which counts as a failure"),
     };
-    html! {
-        (DOCTYPE)
-        html lang="en" {
-            head { meta charset="utf-8"; title { (verdict) " · Barque campaign" } style { (Html::from_already_escaped_const(STYLE)) } }
-            body {
-                h1.(class) { (verdict) }
-                p.muted { (subject) ". Operations: " (timeline.points.len()) ". Faults: " (timeline.faults.len()) ". New terms: " (report.terms) "." }
-                @if let Verdict::Undecided(why) = &report.verdict { p { (why) } }
-                h2 { "Latency, faults and leaders" }
-                (chart(timeline))
-                p.muted {
-                    @for (_, name) in OUTCOMES { b.(name) { "●" } " " (name) " " }
-                    "· Yellow: a numbered fault, until the cluster had recovered. Red: no master claimed to lead."
-                }
-                h2 { "Rules" }
-                .rules {
-                    @for rule in &RULES { @let (class, words) = result(report, rule); p { span { (rule.0) } span.(class) { (words) } } }
-                    @for rule in unlisted { p { span { (rule) } span.violated { "✕ violated" } } }
-                }
-                @for rule in findings.iter().map(|one| one.rule).collect::<BTreeSet<_>>() { (violations(findings, rule)) }
-                @if let Some(kept) = &report.kept { p.muted { "The whole history and the logs are in " (kept.display()) "." } }
-                h2 { "Operations" } (table(&check::SUMMARY, &report.operations))
-                h2 { "Faults in order" }
-                .log { (table(&["", "at", "fault"], &fault_rows(timeline))) }
-                h2 { "Recovery" } (table(&FAULTS, &report.faults))
-            }
+    let content = html! {
+        p.muted { (subject) ". Operations: " (timeline.points.len()) ". Faults: " (timeline.faults.len()) ". New terms: " (report.terms) "." }
+        @if let Verdict::Undecided(why) = &report.verdict { p { (why) } }
+        h2 { "Latency, faults and leaders" }
+        (chart(timeline))
+        p.muted {
+            @for (_, name) in OUTCOMES { b.(name) { "●" } " " (name) " " }
+            "· Yellow: a numbered fault, until the cluster had recovered. Red: no master claimed to lead."
         }
-    }
-    .into_string()
+        h2 { "Rules" }
+        .rules {
+            @for rule in &RULES { @let (class, words) = result(report, rule); p { span { (rule.0) } span.(class) { (words) } } }
+            @for rule in unlisted { p { span { (rule) } span.violated { "✕ violated" } } }
+        }
+        @for rule in findings.iter().map(|one| one.rule).collect::<BTreeSet<_>>() { (violations(findings, rule)) }
+        @if let Some(kept) = &report.kept { p.muted { "The whole history and the logs are in " (kept.display()) "." } }
+        h2 { "Operations" } (table(&check::SUMMARY, &report.operations))
+        h2 { "Faults in order" }
+        .log { (table(&["", "at", "fault"], &fault_rows(timeline))) }
+        h2 { "Recovery" } (table(&FAULTS, &report.faults))
+    };
+    document("campaign", class, verdict, content)
 }
 
 /// The violation of a rule with the shortest excerpt, and the others folded.
@@ -181,50 +149,45 @@ fn fault_rows(timeline: &Timeline) -> Vec<Vec<String>> {
 
 fn chart(timeline: &Timeline) -> Html {
     let seconds = timeline.seconds.max(1.0);
-    let x = |at: f64| ((LEFT + WIDTH * (at / seconds).clamp(0.0, 1.0)) * 10.0).round() / 10.0;
+    let axis = TimeAxis { left: LEFT, seconds };
     let y =
         |ms: f64| TOP + HEIGHT * (1.0 - ((ms.max(1e-6).log10() - DECADES.0) / (DECADES.1 - DECADES.0)).clamp(0.0, 1.0));
-    let width = |from: f64, to: f64| format!("{:.1}", (x(to) - x(from)).max(0.5));
     // One dot for each pixel, so that the size of the file does not follow the length of the campaign.
     let dots = |outcome: Outcome| {
         let points = timeline.points.iter().filter(|point| point.outcome == outcome);
         let pixels: BTreeSet<(u32, u32)> =
-            points.map(|point| (x(point.at) as u32, y(point.latency_ms) as u32)).collect();
+            points.map(|point| (axis.x(point.at) as u32, y(point.latency_ms) as u32)).collect();
         pixels.into_iter().fold(String::new(), |mut path, (x, y)| {
             // Writing to a string cannot fail.
             let _ = write!(path, "M{x} {y}h0");
             path
         })
     };
-    let step =
-        [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1800].into_iter().find(|step| seconds / f64::from(*step) <= 15.0);
-    let (lanes, step) = (TOP + HEIGHT + 30.0, step.unwrap_or(3600_u32));
+    let lanes = TOP + HEIGHT + 30.0;
     let ends = timeline.tenures.iter().map(|tenure| tenure.to);
     let gaps = ends.zip(timeline.tenures.iter().skip(1).map(|tenure| tenure.from).chain([seconds]));
     html! {
         svg viewBox={ "0 0 " (LEFT + WIDTH + 20.0) " " (lanes + LANE * timeline.masters as f64) } role="img" aria-label="Latency over time" {
             @for (one, number) in timeline.faults.iter().zip(1_usize..) {
                 @let to = one.to.unwrap_or(seconds);
-                rect.fault x=(x(one.from)) y=(TOP) width=(width(one.from, to)) height=(HEIGHT) { title { (one.fault.to_string()) } }
-                @if timeline.faults.len() <= 50 { text x=(x(one.from)) y=(TOP - 8.0) { (number) } }
+                rect.fault x=(axis.x(one.from)) y=(TOP) width=(axis.width(one.from, to)) height=(HEIGHT) { title { (one.fault.to_string()) } }
+                @if timeline.faults.len() <= 50 { text x=(axis.x(one.from)) y=(TOP - 8.0) { (number) } }
             }
             @for (from, to) in gaps.filter(|(from, to)| to - from > 0.1) {
-                rect.leaderless x=(x(from)) y=(TOP) width=(width(from, to)) height=(lanes - TOP + LANE * timeline.masters as f64) {}
+                rect.leaderless x=(axis.x(from)) y=(TOP) width=(axis.width(from, to)) height=(lanes - TOP + LANE * timeline.masters as f64) {}
             }
             @for (ms, label) in [(0.1, "0.1 ms"), (1.0, "1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1e3, "1 s"), (1e4, "10 s")] {
                 line.grid x1=(LEFT) x2=(LEFT + WIDTH) y1=(y(ms)) y2=(y(ms)) {}
                 text x=(LEFT - 8.0) y=(y(ms) + 4.0) text-anchor="end" { (label) }
             }
-            @for at in (0..=seconds as u32).step_by(step as usize) {
-                text x=(x(at.into())) y=(TOP + HEIGHT + 18.0) text-anchor="middle" { (at) " s" }
-            }
+            (axis.labels(TOP + HEIGHT + 18.0))
             @for (outcome, name) in OUTCOMES { path.(name) d=(dots(outcome)) {} }
             @for host in 0..timeline.masters {
                 @let top = lanes + LANE * host as f64;
                 text x=(LEFT - 8.0) y=(top + 11.0) text-anchor="end" { "master " (host + 1) }
                 line.grid x1=(LEFT) x2=(LEFT + WIDTH) y1=(top + 7.0) y2=(top + 7.0) {}
                 @for tenure in timeline.tenures.iter().filter(|tenure| tenure.host == host) {
-                    rect.tenure x=(x(tenure.from)) y=(top) width=(width(tenure.from, tenure.to)) height="14" rx="2" {
+                    rect.tenure x=(axis.x(tenure.from)) y=(top) width=(axis.width(tenure.from, tenure.to)) height="14" rx="2" {
                         title { "Leader in term " (tenure.term) }
                     }
                 }

@@ -19,6 +19,7 @@ pub mod removal;
 pub mod repair;
 pub mod upgrade;
 pub mod workload;
+pub mod year;
 
 /// Prints an invariant that does not hold, and returns whether it does.
 pub fn check(held: bool, what: &str) -> bool {

@@ -246,6 +246,8 @@ machine_tools() {
   fetch_packages postgres download_postgres
   fetch_traefik
   fetch_backup_tools
+  # Helm, for the year of operation.
+  fetch_clients
 }
 
 # CycloneDX's own validator, for the SBOM.

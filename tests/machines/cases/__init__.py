@@ -37,6 +37,8 @@ GROUPS = [
     "fleet_formats",
     # The same, and only if they are named: each waits for a quarter of an hour or more.
     "fleet_deadlines",
+    # On machines of its own, in the fleet's place, and only if they are named.
+    "year",
     # On lab.pair(), with the guest.
     "guest",
     "snapshots",

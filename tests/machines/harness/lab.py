@@ -83,7 +83,7 @@ class Lab:
 
     def fleet_from(self, package: Path, nodes: int = 0) -> Fleet:
         """A new shared cluster like `fleet`, formed with another package. The case must upgrade it."""
-        self._make_room()
+        self.make_room()
         self.retire(FLEET)
         fleet = Fleet.form(self.site, package, nodes)
         self._clusters[FLEET] = fleet
@@ -159,7 +159,7 @@ class Lab:
 
     def _shared(self, names: tuple[str, ...], form: Callable[[Cluster], None], package: Path | None = None) -> Cluster:
         if names not in self._clusters:
-            self._make_room()
+            self.make_room()
             self.site.has_lean_guests = names == REPLICAS
             machines = self.site.boot(*names)
             masters = machines[:3] if names in (TRIO, REPLICAS) else machines[:1]
@@ -173,7 +173,7 @@ class Lab:
         self._use(cluster)
         return cluster
 
-    def _make_room(self) -> None:
+    def make_room(self) -> None:
         """Only one shared cluster runs at a time, or they would compete for the processors."""
         if not self._keep:
             for names in TRIO, PAIR, GUESTS, REPLICAS, FLEET:

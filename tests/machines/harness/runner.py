@@ -9,7 +9,8 @@ import sys
 import textwrap
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, Protocol
@@ -85,31 +86,39 @@ def select(cases: list[Case], selection: str) -> list[Case]:
     return [case for case in cases if any(word in case.name for word in words)]
 
 
+@contextmanager
+def closing(lab: Lab) -> Iterator[None]:
+    """Closes the lab after the block. A signal interrupts the block, but not the clean-up."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for number in STOP_SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
+        cancel_workers()
+        lab.close()
+
+
 def run(cases: list[Case], lab: Lab, logs: Path) -> int:
     """Runs the cases, closes the lab, and returns the exit status."""
     start = time.monotonic()
     passed = 0
     skipped = 0
     failed = []
-    for number in STOP_SIGNALS:
-        signal.signal(number, signal.default_int_handler)
-    try:
-        for index, case in enumerate(cases, 1):
-            print(f"[{index:2}/{len(cases)}] {case.name} ... ", end="", flush=True)
-            outcome = _run_case(lab, case, logs / case.name.replace("::", "."))
-            if outcome == "passed":
-                passed += 1
-            elif outcome == "skipped":
-                skipped += 1
-            else:
-                failed.append(case.name)
-    except KeyboardInterrupt:
-        print("interrupted", flush=True)
-    finally:
-        for number in STOP_SIGNALS:
-            signal.signal(number, signal.SIG_IGN)
-        cancel_workers()
-        lab.close()
+    with closing(lab):
+        try:
+            for index, case in enumerate(cases, 1):
+                print(f"[{index:2}/{len(cases)}] {case.name} ... ", end="", flush=True)
+                outcome = _run_case(lab, case, logs / case.name.replace("::", "."))
+                if outcome == "passed":
+                    passed += 1
+                elif outcome == "skipped":
+                    skipped += 1
+                else:
+                    failed.append(case.name)
+        except KeyboardInterrupt:
+            print("interrupted", flush=True)
     _print_measurements(lab.measurements)
     print("".join(f"\nFailed: {name}" for name in failed))
     not_run = len(cases) - passed - skipped - len(failed)

@@ -13,6 +13,11 @@ PORTS = range(19000, 19008)
 CREDENTIALS = "AWS_ACCESS_KEY_ID=first\nAWS_SECRET_ACCESS_KEY=first-s3-secret\n"
 
 
+def set_reachable(network: Network, is_reachable: bool) -> None:
+    """While the server is unreachable, its responses are dropped."""
+    network.ip("rule", "delete" if is_reachable else "add", "ipproto", "tcp", "sport", str(PORTS[0]), "blackhole")
+
+
 @contextlib.contextmanager
 def server(network: Network) -> Iterator[str]:
     """Yields the URL of a server that has the bucket `backups`."""

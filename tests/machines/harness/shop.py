@@ -7,6 +7,7 @@ import json
 import subprocess
 import sys
 import tempfile
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -32,8 +33,10 @@ httpd -h /www; sleep 30 & wait; echo lost the connection to the database; exit 7
 @dataclass(frozen=True)
 class Request:
     host: str
+    number: int
     # By `time.monotonic`.
     began: float
+    ended: float
     body: str
     # Empty if the request has succeeded.
     error: str
@@ -73,17 +76,35 @@ class Client:
 
     def __init__(self, log: Path) -> None:
         self._log = log
+        self._bytes_read = 0
+        self._requests: list[Request] = []
+        self._lock = threading.Lock()
 
     def requests(self) -> list[Request]:
         """All requests that have ended, in the order in which they began."""
-        complete_lines = self._log.read_text().split("\n")[:-1]
-        return sorted((Request(**json.loads(line)) for line in complete_lines), key=lambda request: request.began)
+        with self._lock, open(self._log, "rb") as log:
+            log.seek(self._bytes_read)
+            for line in log.read().split(b"\n")[:-1]:
+                self._bytes_read += len(line) + 1
+                self._requests.append(Request(**json.loads(line)))
+            self._requests.sort(key=lambda request: request.began)
+            return list(self._requests)
 
     def await_more(self) -> list[Request]:
         """Returns all requests after thirty more have ended, which takes longer than the timeout of one."""
         wanted = len(self.requests()) + 30
         until("more requests", lambda: len(self.requests()) >= wanted)
         return self.requests()
+
+
+@contextmanager
+def requesting(network: Network, address: str, *targets: str) -> Iterator[Client]:
+    """Runs the client for targets of the form HOST or HOST/PATH."""
+    command = [*network.enter(), sys.executable, "-I", str(CLIENT), address, *targets]
+    with tempfile.NamedTemporaryFile() as log, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log):
+        client = Client(Path(log.name))
+        client.await_more()
+        yield client
 
 
 @contextmanager
@@ -102,10 +123,7 @@ def running(cluster: Cluster, network: Network, traefik_image: str) -> Iterator[
     fetch_both = "\n".join(f"curl -fsS -m 2 -H Host:{app} http://{address}/" for app in APPS)
     until("the shop to answer", lambda: network.client(fetch_both))
 
-    command = [*network.enter(), sys.executable, "-I", str(CLIENT), address, *APPS]
-    with tempfile.NamedTemporaryFile() as log, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log):
-        client = Client(Path(log.name))
-        client.await_more()
+    with requesting(network, address, *APPS) as client:
         yield client
     cluster.admin.run("barque ingress disable")
     cluster.kubectl("delete addresspool shop")

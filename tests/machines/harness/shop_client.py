@@ -1,8 +1,9 @@
 """Sends five requests a second to each of some hosts at one address, and prints one JSON line for each.
 
-    shop_client.py ADDRESS HOST...
+    shop_client.py ADDRESS HOST[/PATH]...
 
-Every request has a new connection and two seconds, and is not retried. The program ends when its input is closed.
+Every request has a new connection and two seconds, and is not retried. Its query is a number that no other request to
+its host has. The program ends when its input is closed.
 """
 
 import http.client
@@ -16,11 +17,12 @@ INTERVAL_SECONDS = 0.2
 TIMEOUT_SECONDS = 2
 
 
-def request(address: str, host: str) -> None:
+def request(address: str, target: str, number: int) -> None:
+    host, _, path = target.partition("/")
     began = time.monotonic()
     connection = http.client.HTTPConnection(address, timeout=TIMEOUT_SECONDS)
     try:
-        connection.request("GET", "/", headers={"Host": host})
+        connection.request("GET", f"/{path}?{number}", headers={"Host": host})
         response = connection.getresponse()
         body = response.read().decode().strip()
         error = "" if response.status == 200 else f"status {response.status}"
@@ -29,9 +31,11 @@ def request(address: str, host: str) -> None:
         error = type(failure).__name__
     finally:
         connection.close()
-    if not error and time.monotonic() - began > TIMEOUT_SECONDS:
+    ended = time.monotonic()
+    if not error and ended - began > TIMEOUT_SECONDS:
         error = "TimeoutError"
-    sys.stdout.write(json.dumps({"host": host, "began": began, "body": body, "error": error}) + "\n")
+    line = {"host": host, "number": number, "began": began, "ended": ended, "body": body, "error": error}
+    sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
 
@@ -41,11 +45,13 @@ def is_input_closed_within(seconds: float) -> bool:
 
 
 def main() -> None:
-    address, *hosts = sys.argv[1:]
+    address, *targets = sys.argv[1:]
+    number = 0
     with ThreadPoolExecutor(max_workers=64) as pool:
         while not is_input_closed_within(INTERVAL_SECONDS):
-            for host in hosts:
-                pool.submit(request, address, host)
+            number += 1
+            for target in targets:
+                pool.submit(request, address, target, number)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,6 @@
+# The image of `web` and `api`.
+image: shop:1
+webReplicas: 1
+# The Secret that the pods of `api` read.
+secretName: orders
+databaseImage: barque-test/postgres:1

@@ -1,0 +1,173 @@
+"""Runs the steps of a year, each until the cluster is healthy again."""
+
+import sys
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+from harness import s3
+from harness.fleet import WORKSTATION
+from harness.lab import Lab
+from harness.process import Failure, until
+from harness.shop import requesting
+from harness.webhook import Webhook
+
+from . import health, leaks, pager, rules, setup
+from .console import Console
+from .events import Events
+from .operator import Operator
+from .plan import Event, Feature, Step, steps_without_store
+from .premises import Premises
+from .record import ORDERS, STATELESS, Broken, Episode, Record, Span, Violation
+from .shop import Shop
+
+# A machine is dead for over two minutes, and automatic rebalancing begins five minutes after its return.
+RECOVERY_SECONDS_MAX = 660
+# A release that overlaps another event begins this long after it.
+OVERLAP_SECONDS = 20
+TARGETS = *STATELESS, f"{ORDERS}/cgi-bin/order"
+
+
+def run(lab: Lab, steps: list[Step], seed: int, without: Feature | None, log: Path) -> Record:
+    """Installs the site and lives through the steps. `log` gets every command with its output."""
+    with ExitStack() as stack:
+        year = Year(lab, stack, seed, without, log)
+        try:
+            year.live_through(steps)
+        except Broken as broken:
+            year.record.violations.append(broken.violation)
+        except (Failure, AssertionError) as error:
+            year.record.violations.append(Violation("healthy", f"The year cannot continue: {error}"))
+        return year.close()
+
+
+class Year:
+    def __init__(self, lab: Lab, stack: ExitStack, seed: int, without: Feature | None, log: Path) -> None:
+        print("Installing the site and the shop", file=sys.stderr, flush=True)
+        self._network = lab.site.network
+        (workstation,) = lab.site.boot(WORKSTATION)
+        workstation.install(lab.package)
+        self._console = Console(workstation, log)
+        self._premises = Premises(lab.site, lab.package)
+        self._webhook = Webhook(workstation)
+        self._fleet = setup.form_cluster(self._console, self._premises)
+        self._shop = Shop(self._console)
+        setup.open_shop(self._console, self._fleet, self._shop, stack.enter_context(s3.server(self._network)), without)
+        address = self._network.address(setup.SHOP_ADDRESS)
+        self._client = stack.enter_context(requesting(self._network, address, *TARGETS))
+        self._inventory = leaks.Inventory.take(self._fleet)
+
+        self.record = Record(Span(time.monotonic()))
+        stack.enter_context(health.observing(workstation, self.record))
+        parts = self._console, self._premises, self._fleet, self._shop, self._client
+        self._operator = Operator(*parts, self.record)
+        self._events = Events(lab, *parts, self._operator, self.record, seed)
+        self._tolerated_codes: set[str] = set()
+
+    def live_through(self, steps: list[Step]) -> None:
+        events = [step.event for step in steps]
+        absence_of_store = None
+        last_step_without_store = None
+        for index, step in enumerate(steps):
+            if step.event is Event.LOST_SITE:
+                self._look_for_leaks()
+            title = step.event.title + (", with a release" if step.has_release else "")
+            print(f"[{index + 1:2}/{len(steps)}] {title} ... ", end="", file=sys.stderr, flush=True)
+            episode = self._begin(step.event)
+            if step.event is Event.STORE_AWAY:
+                absence_of_store = episode
+                last_step_without_store = index + len(steps_without_store(events, index))
+                self._events.cause(episode)
+                self._tolerated_codes |= rules.TRUE_CODES[Event.STORE_AWAY]
+                print("goes on", file=sys.stderr, flush=True)
+            else:
+                self._live_through(episode, step.has_release)
+                print(self._summary(episode), file=sys.stderr, flush=True)
+            if absence_of_store and index == last_step_without_store:
+                s3.set_reachable(self._network, True)
+                self._tolerated_codes -= rules.TRUE_CODES[Event.STORE_AWAY]
+                self._await_health(absence_of_store)
+        self._look_for_leaks()
+        # An order that ends later could be missing from the list.
+        self.record.span.end = time.monotonic()
+        self.record.stored_orders = self._shop.stored_orders()
+
+    def close(self) -> Record:
+        record = self.record
+        record.span.end = min(record.span.end, time.monotonic())
+        record.requests = [request for request in self._client.requests() if record.span.contains(request.ended)]
+        record.notifications = self._webhook.findings()
+        record.heartbeats = self._webhook.heartbeats()
+        return record
+
+    def _begin(self, event: Event) -> Episode:
+        self._console.note(f"=== {event.title}")
+        episode = Episode(event, Span(time.monotonic()))
+        self.record.episodes.append(episode)
+        return episode
+
+    def _live_through(self, episode: Episode, has_release: bool) -> None:
+        with ThreadPoolExecutor(max_workers=1) as pool, self._console.during(episode):
+            release = pool.submit(self._release_later) if has_release else None
+            self._events.cause(episode)
+            # A failed upgrade is reported until the next operation, or for twelve hours.
+            if episode.event is Event.BAD_UPGRADE:
+                self._tolerated_codes.add("upgrade-returned")
+            elif episode.event in (Event.REBOOTS, Event.UPGRADE):
+                self._tolerated_codes.discard("upgrade-returned")
+            self._await_health(episode, release)
+            if release:
+                release.result()
+
+    def _release_later(self) -> None:
+        time.sleep(OVERLAP_SECONDS)
+        episode = self._begin(Event.RELEASE)
+        with self._console.during(episode):
+            self._events.cause(episode)
+        episode.span.end = time.monotonic()
+
+    def _await_health(self, episode: Episode, release: Future[None] | None = None) -> None:
+        """The operator takes no part unless something calls for one."""
+        reason = ""
+
+        def poll() -> bool:
+            nonlocal reason
+            self._premises.make_due_repairs()
+            if not reason:
+                signs = self._webhook.findings(), self._webhook.heartbeats(), self._client.requests()
+                if reason := pager.reason(episode.span.start, time.monotonic(), *signs):
+                    self._console.note(f"The operator is called by {reason}")
+            if reason:
+                self._operator.respond()
+            faults = self._premises.faults()
+            assert not faults, ", ".join(faults)
+            assert release is None or release.done(), "the release goes on"
+            health.assert_healthy(self._fleet, self._client, self._tolerated_codes)
+            return True
+
+        try:
+            until("a healthy cluster", poll, timeout=RECOVERY_SECONDS_MAX, every=2)
+        except Failure as failure:
+            raise Broken("healthy", f"After the event {episode.event.title}: {failure}") from None
+        episode.span.end = time.monotonic()
+
+    def _look_for_leaks(self) -> None:
+        """What a short-lived pod has left goes away by itself, so only what stays counts."""
+        found: list[str] = []
+
+        def is_clean() -> bool:
+            nonlocal found
+            found = leaks.find(self._fleet, self._inventory)
+            return not found
+
+        try:
+            until("nothing to be left over", is_clean, timeout=90, every=5)
+        except Failure as failure:
+            self.record.violations += [Violation("leaks", text) for text in found or [str(failure)]]
+
+    def _summary(self, episode: Episode) -> str:
+        self.record.requests = self._client.requests()
+        stateless = rules.seconds_down(self.record, STATELESS, episode.span)
+        orders = rules.seconds_down(self.record, (ORDERS,), episode.span)
+        return f"{episode.span.end - episode.span.start:.0f} s; down: stateless {stateless} s, orders {orders} s"

@@ -1,0 +1,203 @@
+"""Causes each kind of event. A method returns once the event has happened; the recovery is not its business."""
+
+import random
+import time
+from collections.abc import Callable
+
+from harness import firmware, s3
+from harness.fleet import WORKERS, Fleet
+from harness.lab import Lab
+from harness.machine import Machine
+from harness.operations import Exit, Operations
+from harness.process import Failure, until
+from harness.releases import after
+from harness.shop import Client
+from harness.site import on_each
+
+from . import setup
+from .console import Console, documented
+from .operator import Operator
+from .plan import Event
+from .premises import Premises
+from .record import Broken, Episode, Record, Span
+from .shop import NAMESPACE, Shop
+
+UPGRADES = "operate/upgrades.md"
+DATABASE = f"{NAMESPACE}/db"
+# Long enough for a critical finding to be due for its notification.
+DEAD_MACHINE_SECONDS = 150
+PARTITION_SECONDS = 60
+POWER_CUT_SECONDS = 30
+ROLLBACK_SECONDS_MAX = 120
+
+
+class Events:
+    def __init__(
+        self,
+        lab: Lab,
+        console: Console,
+        premises: Premises,
+        fleet: Fleet,
+        shop: Shop,
+        client: Client,
+        operator: Operator,
+        record: Record,
+        seed: int,
+    ) -> None:
+        self._lab = lab
+        self._console = console
+        self._premises = premises
+        self._fleet = fleet
+        self._shop = shop
+        self._client = client
+        self._operator = operator
+        self._record = record
+        self._random = random.Random(seed)
+
+    def cause(self, episode: Episode) -> None:
+        actions: dict[Event, Callable[[], object]] = {
+            Event.RELEASE: self._shop.release,
+            Event.REBOOTS: lambda: self._reboot_all(episode),
+            Event.UPGRADE: self._upgrade,
+            Event.NEW_MACHINE: self._add_machine,
+            Event.RETIREMENT: lambda: self._retire_machine(episode),
+            Event.KEY_ROTATION: self._rotate_keys,
+            Event.COLLEAGUE_LEAVES: self._remove_colleague,
+            Event.CRASHING_RELEASE: self._release_crashing_image,
+            Event.UNREADY_RELEASE: lambda: self._fail_pipeline(f"image={self._shop.import_image('never-ready')}"),
+            Event.MISSING_IMAGE: lambda: self._fail_pipeline("image=shop:mistyped"),
+            Event.MISSING_SECRET: lambda: self._fail_pipeline(f"image={self._shop.good_image}", "secretName=mistyped"),
+            Event.BAD_UPGRADE: self._upgrade_to_bad_release,
+            Event.RUNAWAY: lambda: self._fail_pipeline(f"image={self._shop.good_image}", "webReplicas=10000"),
+            Event.DELETED_NAMESPACE: self._delete_namespace,
+            Event.DROPPED_TABLE: self._drop_table,
+            Event.DEAD_MACHINE: self._kill_machine,
+            Event.LOST_MACHINE: lambda: self._premises.destroy([self._shop.database_machine(self._fleet)]),
+            Event.POWER_CUT: self._cut_power,
+            Event.FULL_DISK: lambda: self._premises.fill_disk(self._random.choice(self._fleet.masters)),
+            Event.PARTITION: self._partition,
+            Event.STORE_AWAY: lambda: s3.set_reachable(self._lab.site.network, False),
+            Event.LOST_SITE: self._lose_site,
+        }
+        actions[episode.event]()
+
+    def _reboot_all(self, episode: Episode) -> None:
+        preview = self._console.attempt(documented(UPGRADES, "Reboot machines", "barque reboot --all --dry-run"))
+        episode.announces_database = DATABASE in preview.output
+        with firmware.watching(self._fleet.nodes) as power:
+            self._console.run("barque reboot --all --allow-downtime")
+        assert sorted(power.rebooted()) == sorted(machine.name for machine in self._fleet.nodes), power.rebooted()
+
+    def _upgrade(self) -> None:
+        package = self._lab.releases.deb(after(self._fleet.release()))
+        self._console.run(f"barque upgrade apply {Operations(self._fleet).copy(package)}")
+        self._console.workstation.install(package)
+        self._premises.package = package
+
+    def _upgrade_to_bad_release(self) -> None:
+        package = self._lab.releases.deb(after(self._fleet.release()), self._random.choice(("exit", "exit-as-leader")))
+        result = self._console.attempt(f"barque upgrade apply {Operations(self._fleet).copy(package)}")
+        if result.status != Exit.RETURNED:
+            raise Broken("rollback", f"A bad release of Barque was not taken back:\n{result.output}")
+
+    def _add_machine(self) -> None:
+        (machine,) = self._premises.deliver(WORKERS[-1])
+        setup.add_nodes(self._console, self._fleet, [machine])
+        setup.prepare(self._console, self._fleet, machine)
+
+    def _retire_machine(self, episode: Episode) -> None:
+        machine = self._random.choice([worker for worker in self._fleet.workers if worker.name != WORKERS[-1]])
+        page = "operate/machines.md", "Remove a machine"
+        self._console.run(documented(*page, "kubectl annotate node", {"m2": machine.name}))
+        plan = self._console.run(documented(*page, "barque drain", {"m2": machine.name}))
+        episode.announces_database = DATABASE in plan
+
+        def has_no_volume() -> bool:
+            return self._shop.database_machine(self._fleet) is not machine
+
+        until("the database to move", has_no_volume)
+        self._console.run(documented(*page, "barque leave"), on=machine)
+        self._fleet.nodes.remove(machine)
+        self._lab.site.discard(machine)
+
+    def _rotate_keys(self) -> None:
+        self._console.run(documented("security/keys.md", "Encryption at rest", "barque keys rotate"))
+
+    def _remove_colleague(self) -> None:
+        read_pods = f"kubectl --kubeconfig {setup.COLLEAGUE}.kubeconfig -n {NAMESPACE} get pods"
+        self._console.run(read_pods)
+        self._console.run(documented("security/users.md", "Remove a user", "barque user remove"))
+        self._operator.former_colleagues.append(setup.COLLEAGUE)
+        if self._console.attempt(read_pods).status == 0:
+            raise Broken("advice", "A removed user can still read pods.")
+
+    def _release_crashing_image(self) -> None:
+        """The pipeline succeeds, because the pods crash only after it has ended."""
+        self._shop.deploy(f"image={self._shop.import_image('crash')}")
+
+        def answers() -> list[str]:
+            return [request.body for request in self._client.requests()[-60:] if request.host == "web"]
+
+        until("the bad release to serve", lambda: any("crash" in body for body in answers()))
+        try:
+            until(
+                "a good release",
+                lambda: all(body.startswith("release") and "crash" not in body for body in answers()),
+                timeout=ROLLBACK_SECONDS_MAX,
+            )
+        except Failure:
+            raise Broken("rollback", f"A crashing release still runs after {ROLLBACK_SECONDS_MAX} s.") from None
+
+    def _fail_pipeline(self, *values: str) -> None:
+        """The author of the release sees the failure, so no operator has to be called."""
+        result = self._shop.deploy(*values)
+        assert result.status != 0, f"the release with {values} has succeeded"
+        self._operator.take_release_back()
+
+    def _delete_namespace(self) -> None:
+        closure = Span(time.monotonic())
+        self._record.closures.append(closure)
+        self._fleet.admin.run(f"kubectl delete namespace {NAMESPACE}")
+
+    def _drop_table(self) -> None:
+        self._shop.drop_table()
+        until(
+            "orders to fail", lambda: any("does not exist" in request.body for request in self._client.requests()[-30:])
+        )
+
+    def _kill_machine(self) -> None:
+        machine = self._random.choice(self._fleet.nodes)
+        self._console.note(f"{machine.name} dies")
+        machine.power_cut()
+        self._premises.repair_after(DEAD_MACHINE_SECONDS, f"{machine.name} is dead", machine.power_on)
+
+    def _cut_power(self) -> None:
+        closure = Span(time.monotonic())
+        self._record.closures.append(closure)
+        on_each(self._fleet.nodes, Machine.power_cut)
+
+        def power_on() -> None:
+            closure.end = time.monotonic()
+            on_each(self._fleet.nodes, Machine.power_on)
+
+        self._premises.repair_after(POWER_CUT_SECONDS, "the power is off", power_on)
+
+    def _partition(self) -> None:
+        """Cuts a master and another node off from the other machines and from the clients."""
+        network = self._lab.site.network
+        minority = self._random.choice(self._fleet.masters), self._random.choice(self._fleet.workers)
+        self._console.note(f"{' and '.join(machine.name for machine in minority)} are cut off")
+        network.ip("link", "add", "island", "up", "type", "bridge")
+        for machine in minority:
+            network.ip("link", "set", machine.port, "master", "island")
+
+        def heal() -> None:
+            for machine in minority:
+                network.plug(machine.port)
+            network.ip("link", "delete", "island")
+
+        self._premises.repair_after(PARTITION_SECONDS, "the network is partitioned", heal)
+
+    def _lose_site(self) -> None:
+        self._record.closures.append(Span(time.monotonic()))
+        self._premises.destroy(self._fleet.nodes)

@@ -1,0 +1,89 @@
+"""Watches the findings of `barque status`, and decides whether the cluster is healthy and balanced."""
+
+import json
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from harness.cluster import is_ready
+from harness.fleet import Fleet
+from harness.machine import Machine
+from harness.manifests import Object
+from harness.process import Cancelled, Failure
+from harness.shop import Client
+
+from .record import Observation, Record
+
+OBSERVATION_SECONDS = 5
+# The shop has recovered once no request has failed for this long.
+QUIET_SECONDS = 3
+
+
+def parse_findings(status: str) -> list[Object]:
+    """The findings about the cluster and about workloads in the output of `barque status -o json`."""
+    answer = json.loads(status)
+    return [*answer["findings"], *answer.get("workload_findings", [])]
+
+
+def findings(workstation: Machine) -> list[Object]:
+    result = workstation.run("barque status -o json", check=False)
+    if not result.stdout:
+        raise Failure(f"barque status: {result.stderr}")
+    return parse_findings(result.stdout)
+
+
+@contextmanager
+def observing(workstation: Machine, record: Record) -> Iterator[None]:
+    """Records the findings every few seconds. The operator does not see these."""
+    ended = threading.Event()
+
+    def observe() -> None:
+        while not ended.wait(OBSERVATION_SECONDS):
+            try:
+                found = findings(workstation)
+            except Failure:
+                continue
+            except Cancelled:
+                return
+            record.observations.append(Observation(time.monotonic(), found))
+
+    thread = threading.Thread(target=observe)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
+def assert_healthy(fleet: Fleet, client: Client, tolerated_codes: set[str]) -> None:
+    since = time.monotonic() - QUIET_SECONDS
+    failed = [request for request in client.requests()[-100:] if request.error and request.ended > since]
+    assert not failed, f"requests fail: {failed[-1]}"
+
+    problems = []
+    for finding in findings(fleet.admin):
+        if finding["severity"] != "info" and finding["code"] not in tolerated_codes:
+            problems.append(f"{finding['code']}: {finding['message']}")
+    assert not problems, " ".join(problems)
+
+    usable = {node["metadata"]["name"]: _takes_pods(node) for node in fleet.items("nodes")}
+    assert usable == {machine.name: True for machine in fleet.nodes}, f"nodes that take pods: {usable}"
+    for workload in fleet.items("deployments,statefulsets,daemonsets -A"):
+        assert _is_complete(workload), f"{workload['metadata']['name']} is incomplete: {workload['status']}"
+    moves = fleet.admin.out("barque rebalance --dry-run")
+    assert "No pod needs to move" in moves, moves
+
+
+def _takes_pods(node: Object) -> bool:
+    return is_ready(node) and not node["spec"].get("unschedulable") and not node["spec"].get("taints")
+
+
+def _is_complete(workload: Object) -> bool:
+    status = workload["status"]
+    if workload["kind"] == "DaemonSet":
+        return bool(status.get("numberReady") == status.get("desiredNumberScheduled"))
+    counts = {status.get(key, 0) for key in ("replicas", "readyReplicas", "updatedReplicas")}
+    is_observed: bool = status.get("observedGeneration") == workload["metadata"]["generation"]
+    return is_observed and counts == {workload["spec"]["replicas"]}

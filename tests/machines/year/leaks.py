@@ -1,0 +1,91 @@
+"""Looks for what a year has left behind: containers, images, mounts, rules, objects and memory."""
+
+import re
+from collections import Counter
+from dataclasses import dataclass
+
+from harness.fleet import Fleet
+from harness.machine import Machine
+
+UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+ADDRESS = r"\b\d+\.\d+\.\d+\.\d+\b"
+CONTAINERS = "docker ps --all --format '{{.Names}} {{.Labels}}'"
+IMAGES = "docker images --quiet --no-trunc | sort -u | xargs docker inspect --format '{{.Id}} {{.Config.Env}}'"
+RULES = """nft --stateless list ruleset
+for router in $(ip netns list | cut -d' ' -f1); do ip netns exec $router nft --stateless list ruleset; done"""
+MEMORY = """for unit in barque-master barque-node; do
+    pid=$(systemctl show -P MainPID $unit)
+    [ $pid = 0 ] || echo $unit $(grep RssAnon /proc/$pid/status)
+done"""
+# Events expire after an hour, and pods are checked singly.
+UNCOUNTED = {"Event", "Pod", "PodMetrics", "NodeMetrics"}
+# Objects that histories of releases and Jobs may add.
+HISTORIES = {"ReplicaSet": 8, "Secret": 5, "Job": 3}
+MEMORY_GROWTH_MAX = 2
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """What the cluster had when the shop opened."""
+
+    objects: Counter[str]
+    # The most that any process of each unit has.
+    memory_kib: dict[str, int]
+
+    @staticmethod
+    def take(fleet: Fleet) -> "Inventory":
+        resources = ",".join(fleet.admin.out("kubectl api-resources --verbs=list -o name").split())
+        kinds = fleet.admin.out(f"kubectl get {resources} -A --no-headers -o custom-columns=:kind").split()
+        memory_kib: dict[str, int] = {}
+        for machine in fleet.nodes:
+            for line in machine.out(MEMORY).splitlines():
+                unit, _, kib, _ = line.split()
+                memory_kib[unit] = max(memory_kib.get(unit, 0), int(kib))
+        objects = Counter(kind for kind in kinds if kind not in UNCOUNTED)
+        # A join token stays until it expires after a day.
+        objects["Secret"] -= fleet.admin.out("kubectl get secrets -n kube-system -o name").count("/join-token-")
+        return Inventory(objects, memory_kib)
+
+
+def find(fleet: Fleet, start: Inventory) -> list[str]:
+    now = Inventory.take(fleet)
+    leaks = []
+    for kind, count in now.objects.items():
+        if count > start.objects[kind] + HISTORIES.get(kind, 0):
+            leaks.append(f"{count} objects of kind {kind}, after {start.objects[kind]} at the start")
+    for unit, kib in now.memory_kib.items():
+        if kib > MEMORY_GROWTH_MAX * start.memory_kib[unit]:
+            leaks.append(f"{unit} has {kib // 1024} MiB, after {start.memory_kib[unit] // 1024} MiB at the start")
+
+    pods = fleet.items("pods -A")
+    for pod in pods:
+        is_of_a_job = "job-name" in pod["metadata"].get("labels", {})
+        # As in Kubernetes, an evicted pod stays, so that its owner can read why.
+        is_evicted = pod["status"].get("reason") == "Evicted"
+        if pod["status"]["phase"] != "Running" and not is_of_a_job and not is_evicted:
+            leaks.append(f"pod {pod['metadata']['name']} is {pod['status']['phase']}")
+
+    uids = {pod["metadata"]["uid"] for pod in pods}
+    uids |= {volume["metadata"]["name"].removeprefix("pvc-") for volume in fleet.items("pv")}
+    addresses = {pod["status"].get("podIP") for pod in pods}
+    addresses |= {service["spec"]["clusterIP"] for service in fleet.items("services -A")}
+    releases = set(re.findall(r"shop:(\d+)", fleet.admin.out("barque image list")))
+    for machine in fleet.nodes:
+        leaks += [f"{machine.name} has {leak}" for leak in _on_machine(machine, uids, addresses, releases)]
+    return leaks
+
+
+def _on_machine(machine: Machine, uids: set[str], addresses: set[str], releases: set[str]) -> list[str]:
+    leaks = []
+    for what, command in ("container", CONTAINERS), ("mount", "findmnt --raw --noheadings --output TARGET"):
+        for line in machine.out(command).splitlines():
+            named = set(re.findall(UID, line))
+            if named and not named & uids:
+                leaks.append(f"the {what} {line.split()[0]}")
+    for release in set(re.findall(r"RELEASE=(\d+)", machine.out(IMAGES))) - releases:
+        leaks.append(f"the image of release {release}")
+    for address in set(re.findall(ADDRESS, machine.out(RULES))) - addresses:
+        # A node has the first and the last addresses of its pod range.
+        if address.startswith("10.") and not address.endswith((".0", ".1", ".254", ".255")):
+            leaks.append(f"a rule for {address}")
+    return leaks

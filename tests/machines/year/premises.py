@@ -1,0 +1,80 @@
+"""The machines of the site, and what can happen to them physically."""
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness.machine import Machine
+from harness.site import Site, on_each
+
+DISK = "/var/lib/barque"
+# Each machine has a disk of its own, which can fill up. XFS gives backups their snapshots.
+CREATE_DISK = f"""truncate --size 6G /var/lib/disk.img
+mkfs.xfs -q /var/lib/disk.img
+mkdir -p {DISK}
+echo '/var/lib/disk.img {DISK} xfs loop 0 0' >>/etc/fstab
+systemctl daemon-reload
+mount {DISK}"""
+FILLER = f"{DISK}/forgotten/core"
+# Below the reserve of a master, which goes on running.
+FREE_MIB_OF_A_FULL_DISK = 300
+FILL_DISK = f"""mkdir -p $(dirname {FILLER})
+free=$(df --block-size 1M --output=avail {DISK} | tail -n 1)
+fallocate --length $((free - {FREE_MIB_OF_A_FULL_DISK}))M {FILLER}"""
+
+
+@dataclass(frozen=True)
+class Repair:
+    what: str
+    # By `time.monotonic`.
+    time: float
+    action: Callable[[], object]
+
+
+class Premises:
+    def __init__(self, site: Site, package: Path) -> None:
+        self.site = site
+        # The release that new machines get.
+        self.package = package
+        self.destroyed: set[str] = set()
+        self.full_disks: set[str] = set()
+        self._repairs: list[Repair] = []
+
+    def deliver(self, *names: str) -> list[Machine]:
+        """Boots new machines with the package installed. One of a destroyed machine's name takes its place."""
+        for name in self.destroyed.intersection(names):
+            self.site.discard(self.site.machine(name))
+        machines = self.site.boot(*names)
+        on_each(machines, lambda machine: machine.run(CREATE_DISK))
+        on_each(machines, lambda machine: machine.install(self.package))
+        self.destroyed -= set(names)
+        return machines
+
+    def destroy(self, machines: list[Machine]) -> None:
+        on_each(machines, Machine.power_cut)
+        self.destroyed |= {machine.name for machine in machines}
+
+    def fill_disk(self, machine: Machine) -> None:
+        machine.run(FILL_DISK)
+        self.full_disks.add(machine.name)
+
+    def clean_disk(self, machine: Machine) -> None:
+        machine.run(f"rm {FILLER}")
+        self.full_disks.remove(machine.name)
+
+    def repair_after(self, seconds: float, what: str, action: Callable[[], object]) -> None:
+        """Schedules the end of a fault that somebody other than the operator repairs."""
+        self._repairs.append(Repair(what, time.monotonic() + seconds, action))
+
+    def make_due_repairs(self) -> None:
+        for repair in [repair for repair in self._repairs if repair.time <= time.monotonic()]:
+            self._repairs.remove(repair)
+            repair.action()
+
+    def faults(self) -> list[str]:
+        return [
+            *(repair.what for repair in self._repairs),
+            *(f"{name} is destroyed" for name in self.destroyed),
+            *(f"the disk of {name} is full" for name in self.full_disks),
+        ]

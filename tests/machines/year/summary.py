@@ -1,0 +1,78 @@
+"""What the report shows of a year: a table of outages, and the data of its timeline. Pure."""
+
+from harness.manifests import Object
+
+from . import rules
+from .plan import Event
+from .record import ORDERS, STATELESS, Record, Span, Violation
+
+HEADINGS = "event", "times", "stateless down, s", "orders down, s", "commands"
+
+
+def table(record: Record) -> list[tuple[str, ...]]:
+    """A row for each kind of event. A second in which events overlap counts for each of them."""
+    rows = []
+    for event in Event:
+        episodes = [episode for episode in record.episodes if episode.event is event]
+        if episodes:
+            stateless = sum(rules.seconds_down(record, STATELESS, episode.span) for episode in episodes)
+            orders = sum(rules.seconds_down(record, (ORDERS,), episode.span) for episode in episodes)
+            commands = sum(len(episode.commands) for episode in episodes)
+            rows.append((event.title, str(len(episodes)), str(stateless), str(orders), str(commands)))
+    totals = (
+        len(record.episodes),
+        rules.seconds_down(record, STATELESS, record.span),
+        rules.seconds_down(record, (ORDERS,), record.span),
+        sum(len(episode.commands) for episode in record.episodes),
+    )
+    return [*rows, ("all", *map(str, totals))]
+
+
+def text(record: Record, violations: list[Violation]) -> str:
+    lines = [f"{title:<20}" + "".join(f"{cell:>19}" for cell in cells) for title, *cells in [HEADINGS, *table(record)]]
+    return "\n".join([*lines, *(f"BROKEN {violation.rule}: {violation.text}" for violation in violations)])
+
+
+def _failures(record: Record, host: str) -> list[Span]:
+    """The periods with failed requests. Each failure stands for a second."""
+    spans: list[Span] = []
+    for request in record.requests:
+        if request.host != host or not request.error:
+            continue
+        if not spans or not spans[-1].contains(request.began):
+            spans.append(Span(request.began))
+        spans[-1].end = request.began + 1
+    return spans
+
+
+def report(record: Record, violations: list[Violation]) -> Object:
+    """The input of chaos/year.rs. Its times are seconds since the shop opened."""
+    start = record.span.start
+
+    def seconds(span: Span) -> Object:
+        return {"from": span.start - start, "to": min(span.end, record.span.end) - start}
+
+    failures = []
+    for host in *STATELESS, ORDERS:
+        failures.append({"host": host, "periods": [seconds(span) for span in _failures(record, host)]})
+    return {
+        "seconds": record.span.end - start,
+        "requests": len(record.requests),
+        "isComplete": record.stored_orders is not None,
+        "events": [
+            {"title": episode.event.title, "category": episode.event.category, **seconds(episode.span)}
+            for episode in record.episodes
+        ],
+        "closures": [seconds(closure) for closure in record.closures],
+        "failures": failures,
+        "notifications": [
+            {"at": notification["received"] - start, "event": notification["event"], "text": notification["message"]}
+            for notification in record.notifications
+        ],
+        "rules": [
+            {"title": title, "violations": [violation.text for violation in violations if violation.rule == rule]}
+            for rule, title in rules.RULES.items()
+        ],
+        "headings": HEADINGS,
+        "rows": table(record),
+    }
