@@ -10,6 +10,8 @@ from harness.machine import Machine
 UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 ADDRESS = r"\b\d+\.\d+\.\d+\.\d+\b"
 CONTAINERS = "docker ps --all --format '{{.Names}} {{.Labels}}'"
+# A node keeps its volumes in memory below this directory.
+CLUSTER_DIRECTORY = f"/run/barque/{UID}"
 IMAGES = "docker images --quiet --no-trunc | sort -u | xargs docker inspect --format '{{.Id}} {{.Config.Env}}'"
 RULES = """nft --stateless list ruleset
 for router in $(ip netns list | cut -d' ' -f1); do ip netns exec $router nft --stateless list ruleset; done"""
@@ -79,7 +81,7 @@ def _on_machine(machine: Machine, uids: set[str], addresses: set[str], releases:
     leaks = []
     for what, command in ("container", CONTAINERS), ("mount", "findmnt --raw --noheadings --output TARGET"):
         for line in machine.out(command).splitlines():
-            named = set(re.findall(UID, line))
+            named = set(re.findall(UID, re.sub(CLUSTER_DIRECTORY, "", line)))
             if named and not named & uids:
                 leaks.append(f"the {what} {line.split()[0]}")
     for release in set(re.findall(r"RELEASE=(\d+)", machine.out(IMAGES))) - releases:
