@@ -27,6 +27,7 @@ NODES=40
 TEAMS=(north south east west)
 SHOPS_PER_TEAM=6
 SETTINGS_PER_TEAM=1500
+WORKERS_PER_TEAM=300
 TIMEOUT=10m
 
 WORK=$(mktemp -d)
@@ -142,6 +143,12 @@ deploy_shops() { # TEAM RELEASE
   kubectl get pods --namespace "$1" --selector app=shop-1 --output json
 }
 
+# The pods of the shops are few and have constraints, so they leave out large batches and the scheduler's shortest path.
+start_workers() { # TEAM
+  kubectl create deployment workers --namespace "$1" --image worker:1 --replicas "$WORKERS_PER_TEAM"
+  kubectl rollout status deployment/workers --namespace "$1" --timeout "$TIMEOUT"
+}
+
 edit_settings() { # TEAM
   manifests setting "$SETTINGS_PER_TEAM" 1 | send create "$1"
   manifests setting $((SETTINGS_PER_TEAM / 3)) 2 | send replace "$1"
@@ -159,6 +166,8 @@ for release in 1 2 3; do
   say "training: release $release of the applications"
   for_each_team deploy_shops "$release"
 done
+say "training: starting many equal pods"
+for_each_team start_workers
 say "training: writing and reading small objects"
 for_each_team edit_settings
 say "training: restarting the cluster"
