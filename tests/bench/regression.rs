@@ -1,6 +1,6 @@
 //! Compares this build with an earlier release, and fails if it is clearly worse in one of the main figures.
 //!
-//! It runs small sizes of other benchmarks, each three times in alternation, and compares the medians. No result is saved.
+//! It runs small sizes of other benchmarks, each several times in alternation, and compares the medians. No result is saved.
 
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -16,12 +16,13 @@ use crate::results::{Data, Key, Results, number, summary};
 /// A figure may be worse by this factor. Equal builds differ by up to 5%, and by more in short runs.
 const TOLERANCE: f64 = 1.15;
 
-/// The benchmarks, with sizes for about ten minutes in all.
-const SUITE: [&str; 4] = [
-    "requests --verbs get,watch,create --clients 16 --seconds 2",
-    "scheduling --nodes 100 --pods 5000 --constraints plain --singles 1",
-    "operations --cases idle --idle-seconds 1",
-    "cluster --nodes 50 --services 150 --rolled 300 --steady-seconds 10 --no-agent",
+/// The benchmarks, with sizes for about ten minutes in all, and how many times `--runs` each is repeated.
+const SUITE: [(&str, u32); 4] = [
+    ("requests --verbs get,watch,create --clients 16 --seconds 2", 1),
+    // A run takes three seconds, and on a shared host two runs of one build can differ by a third.
+    ("scheduling --nodes 100 --pods 5000 --constraints plain --singles 1", 3),
+    ("operations --cases idle --idle-seconds 1", 1),
+    ("cluster --nodes 50 --services 150 --rolled 300 --steady-seconds 10 --no-agent", 1),
 ];
 
 /// A figure that is compared. Each is a cost, so that lower is better.
@@ -50,7 +51,7 @@ pub struct Arguments {
     /// The program of the earlier release, which may be compressed with xz; `make` passes that of the last release
     #[arg(long, value_name = "PROGRAM")]
     beside: PathBuf,
-    /// Runs of each benchmark
+    /// Runs of each benchmark; scheduling has three times as many
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     runs: u16,
 }
@@ -59,8 +60,8 @@ pub struct Arguments {
 pub fn measure(arguments: &Arguments) -> Result<(), Error> {
     let folder = tempfile::Builder::new().prefix("bench-").tempdir().map_err(Error::system("make a folder"))?;
     let released = unpacked(&arguments.beside, folder.path())?;
-    let runs = arguments.runs.to_string();
-    for line in SUITE {
+    for (line, factor) in SUITE {
+        let runs = (u32::from(arguments.runs) * factor).to_string();
         let mut words: Vec<&std::ffi::OsStr> = line.split(' ').chain(["--runs", &runs]).map(AsRef::as_ref).collect();
         words.extend(["--beside".as_ref(), released.as_os_str(), "--out".as_ref(), folder.path().as_os_str()]);
         crate::run_command(&words)?;
@@ -133,7 +134,7 @@ mod tests {
 
     #[test]
     fn suite_has_valid_command_lines() {
-        for line in SUITE {
+        for (line, _) in SUITE {
             crate::Cli::try_parse_from(["bench"].into_iter().chain(line.split(' '))).unwrap();
         }
     }
