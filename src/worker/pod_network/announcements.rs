@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use crate::Mode;
 use crate::context::Context;
+use crate::former_holders::forward_open_connections;
 
 /// How long a stopping agent waits for other nodes to take its addresses.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(3);
@@ -41,16 +42,19 @@ const FILE: &str = "floating-addresses.json";
 /// Annotations of the Node; `None` for one that must be absent.
 pub type Annotations = BTreeMap<&'static str, Option<String>>;
 
-type Assignments = BTreeMap<IpAddr, Assignment>;
+pub(crate) type Assignments = BTreeMap<IpAddr, Assignment>;
 type States = BTreeMap<IpAddr, State>;
 
 /// What a node keeps of a FloatingAddress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Assignment {
+pub(crate) struct Assignment {
     /// The epoch, if this node is the holder.
-    term: Option<u64>,
+    pub term: Option<u64>,
     /// Whether this node is the holder and no other can take over.
-    is_last_resort: bool,
+    pub is_last_resort: bool,
+    /// The machine that has the connections from before the last move. Not saved, so a restart is no new move.
+    #[serde(skip)]
+    pub former_holder: Option<IpAddr>,
 }
 
 /// What the rest of the agent knows of floating addresses.
@@ -99,11 +103,13 @@ pub fn announce_addresses(context: Arc<Context>, floor: RevisionFloor, stopping:
             return;
         }
         let (announcer, assignments) = (Announcer::new(&context.cluster), watch::Sender::new(Assignments::new()));
+        let prepared = watch::Sender::new(Assignments::new());
         let work = async {
             tokio::join!(
                 announcer.run(),
                 Box::pin(follow_records(&context, floor, &stopping, &assignments)),
-                Box::pin(reconcile(&context, &announcer, assignments.subscribe())),
+                Box::pin(forward_open_connections(&context, assignments.subscribe(), &prepared)),
+                Box::pin(reconcile(&context, &announcer, prepared.subscribe())),
             )
         };
         stopping.unless(work).await;
@@ -163,7 +169,11 @@ async fn kind_removed(context: &Context, records: &Reflector<(IpAddr, Assignment
 
 fn assignment(record: &Record, node: &str) -> Assignment {
     let term = (record.status.holder.as_deref() == Some(node)).then_some(record.status.epoch);
-    Assignment { term, is_last_resort: term.is_some() && record.status.reason == floating::NO_ELIGIBLE_NODE }
+    Assignment {
+        term,
+        is_last_resort: term.is_some() && record.status.reason == floating::NO_ELIGIBLE_NODE,
+        former_holder: term.and(record.status.former_holder_address),
+    }
 }
 
 async fn load(path: PathBuf) -> Assignments {
@@ -309,7 +319,8 @@ mod tests {
             (json!({}), None, false),
         ] {
             let record = serde_json::from_value(json!({"spec": {"address": "192.0.2.50"}, "status": status})).unwrap();
-            assert_eq!(assignment(&record, "a"), Assignment { term, is_last_resort }, "{record:?}");
+            let expected = Assignment { term, is_last_resort, former_holder: None };
+            assert_eq!(assignment(&record, "a"), expected, "{record:?}");
         }
     }
 

@@ -20,6 +20,7 @@ mod dead_nodes;
 mod drain;
 mod echo;
 mod encryption;
+mod former_holders;
 mod health;
 mod health_ports;
 mod hollow;

@@ -6,19 +6,13 @@ from harness import shop
 from harness.cluster import Cluster
 from harness.host_images import TRAEFIK, with_images
 from harness.lab import Lab
-from harness.machine import Machine
 from harness.process import until
-from harness.shop import RESETS, Request
 
 
 def cluster_with_traefik(lab: Lab) -> Cluster:
     cluster = lab.cluster()
     with_images(cluster.masters, (TRAEFIK,))
     return cluster
-
-
-def holds_address(cluster: Cluster, machine: Machine) -> bool:
-    return any(address["status"]["holder"] == machine.name for address in cluster.items("floatingaddresses"))
 
 
 def pod_names(cluster: Cluster) -> set[str]:
@@ -29,17 +23,11 @@ def pod_names(cluster: Cluster) -> set[str]:
 def test_a_round_of_drains_and_reboots_fails_no_request_and_ends_balanced(lab: Lab) -> None:
     cluster = cluster_with_traefik(lab)
     with shop.running(cluster, lab.site.network, TRAEFIK) as client:
-        address_moves = []
         for machine in cluster.nodes:
             start = time.monotonic()
             cluster.admin.run(f"barque drain {machine.name}")
             lab.measure(f"barque drain {machine.name}", time.monotonic() - start)
-            is_holder = holds_address(cluster, machine)
-            start = time.monotonic()
-            machine.shut_down("reboot")
-            if is_holder:
-                address_moves.append((start, time.monotonic()))
-            machine.power_on()
+            machine.reboot()
             cluster.wait_healthy()
             cluster.kubectl(f"uncordon {machine.name}")
             cluster.ready_pods("orders", 1)
@@ -54,16 +42,12 @@ def test_a_round_of_drains_and_reboots_fails_no_request_and_ends_balanced(lab: L
         cluster.admin.run("barque rebalance")
         assert pod_names(cluster) == balanced, "the second rebalancing has moved pods"
 
-        def was_open_while_the_address_moved(request: Request) -> bool:
-            return request.error in RESETS and any(start <= request.began <= end for start, end in address_moves)
-
         requests = client.await_more()
         failed = [request for request in requests if request.error]
         lab.measure(
             f"patch day: {len(failed)} of {len(requests)} requests failed", requests[-1].began - requests[0].began
         )
-        assert all(map(was_open_while_the_address_moved, failed)), f"{len(failed)} requests failed: {failed[:10]}"
-        assert len(failed) <= len(shop.APPS) * len(address_moves), failed
+        assert not failed, f"{len(failed)} requests failed: {failed[:10]}"
 
 
 def test_a_release_that_crashes_after_thirty_seconds_is_rolled_back(lab: Lab) -> None:

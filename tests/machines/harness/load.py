@@ -31,10 +31,7 @@ def api_writes(lab: Lab, cluster: Cluster, title: str, *, keeps_quorum: bool = T
 
 @contextmanager
 def shop_requests(lab: Lab, cluster: Cluster, title: str) -> Iterator[None]:
-    """Runs the shop, and asserts that its floating address answers throughout the block.
-
-    A connection that is open while that address moves is reset. That misses the target, and fails no case.
-    """
+    """Runs the shop, and asserts that no request to its floating address fails during the block."""
     with_images(cluster.nodes, (TRAEFIK,))
     with shop.running(cluster, lab.site.network, TRAEFIK) as client:
         cluster.kubectl("-n kube-system rollout status daemonset/barque-ingress")
@@ -43,9 +40,7 @@ def shop_requests(lab: Lab, cluster: Cluster, title: str) -> Iterator[None]:
         requests = client.await_more()[earlier:]
         failed = [request for request in requests if request.error]
         lab.measure(f"{title}: of {len(requests)} HTTP requests, failed", len(failed), 0, unit="")
-        others = [request for request in failed if request.error not in shop.RESETS]
-        assert not others, f"{len(others)} of {len(requests)} requests failed: {others[:5]} to {others[-1]}"
-        assert len(failed) <= len(cluster.nodes), f"{len(failed)} connections were reset: {failed[:10]}"
+        assert not failed, f"{len(failed)} of {len(requests)} requests failed: {failed[:5]} to {failed[-1]}"
 
 
 @contextmanager

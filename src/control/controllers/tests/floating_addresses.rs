@@ -318,6 +318,8 @@ async fn addresses_are_spread_over_nodes_fail_over_and_never_fail_back() {
     settle().await;
     assert_eq!(holders(&world), "n2 n2 n3 n3 n2 n3");
     assert!(epoch(&world) > before);
+    let former_holder = |world: &World| world.value(&first).unwrap()["status"]["formerHolderAddress"].take();
+    assert_eq!(former_holder(&world), Value::Null, "a dead machine gets connections");
 
     overwrite_node(&world, "n1", |node| {
         node["metadata"]["labels"]["dead"] = json!("false");
@@ -331,6 +333,7 @@ async fn addresses_are_spread_over_nodes_fail_over_and_never_fail_back() {
     });
     settle().await;
     assert_eq!(holders(&world), "n1 n1 n3 n3 n1 n3");
+    assert_eq!(former_holder(&world), "10.0.0.12");
 
     // The holder dies with the leader: one grace period under the new leader is enough.
     overwrite_node(&world, "n2", |node| node["status"]["conditions"] = ready("KubeletReady"));
@@ -341,6 +344,7 @@ async fn addresses_are_spread_over_nodes_fail_over_and_never_fail_back() {
     tokio::time::sleep(NODE_GRACE).await;
     settle().await;
     assert_eq!(holders(&world), "n2 n2 n3 n3 n2 n3");
+    assert_eq!(former_holder(&world), Value::Null);
     world.stop().await;
 }
 

@@ -35,7 +35,7 @@ pub struct Choice {
 
 /// Chooses the holder of an address among the candidates on its network.
 ///
-/// Every move resets connections, so an available holder stays. Otherwise the available candidate with the fewest addresses
+/// Every move ends long connections, so an available holder stays. Otherwise the available candidate with the fewest addresses
 /// takes over. If there is none, the holder stays too: it may only be cut off from the masters.
 /// A candidate without the pod network comes after all other available ones.
 pub fn choose_holder(address: IpAddr, current: Option<&str>, candidates: &[Candidate]) -> Choice {

@@ -47,13 +47,16 @@ pub struct ServiceRef {
 
 /// The holder of an address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct RecordStatus {
     /// The node that announces the address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holder: Option<String>,
     /// Grows with every change of holder. Of two nodes that announce an address, the one with the lower epoch yields.
     pub epoch: u64,
+    /// The former holder's own address in the subnet, if that machine could still serve its open connections at the move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_holder_address: Option<IpAddr>,
     /// Why the address may not answer; empty if nothing is wrong.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
@@ -77,6 +80,7 @@ impl RecordStatus {
     pub fn assign(&mut self, holder: Option<String>, revision: u64) {
         if self.holder != holder {
             self.holder = holder;
+            self.former_holder_address = None;
             self.epoch = self.epoch.saturating_add(1).max(revision);
         }
     }

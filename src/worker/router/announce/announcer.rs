@@ -199,6 +199,8 @@ pub async fn probe_all(address: IpAddr) -> io::Result<BTreeSet<Mac>> {
         // The timeout is the usual end.
         let _ = tokio::time::timeout(PROBE_INTERVAL, collecting).await;
     }
+    // Closing a packet socket waits for an RCU grace period.
+    base::spawn_blocking(move || drop(sockets)).await?;
     Ok(answers)
 }
 

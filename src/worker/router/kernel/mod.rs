@@ -14,6 +14,7 @@ mod elements;
 mod encryption;
 mod error;
 mod firewall;
+mod former_holders;
 mod hop_limit;
 mod keys;
 mod missing;
@@ -62,6 +63,7 @@ pub use api_forwarding::ApiForwarding;
 pub use clients::Connection;
 pub use encryption::EncryptionStatus;
 pub use error::Error;
+pub use former_holders::FormerHolders;
 pub use keys::KeyPair;
 pub(crate) use names::{UPLINK, hex, pod_link};
 pub use neighbours::Neighbours;
@@ -413,11 +415,14 @@ impl Router {
             other => other?,
         }
         // A kernel without IPv6 does not know such tables.
-        if let Err(error) = nft(None, &tables::removal(IPV6, &names.namespace)).await {
-            tracing::debug!(%error, "failed to remove the IPv6 table");
+        let removal = |family| {
+            tables::removal(family, &names.former_holders_table()) + &tables::removal(family, &names.namespace)
+        };
+        if let Err(error) = nft(None, &removal(IPV6)).await {
+            tracing::debug!(%error, "failed to remove the IPv6 tables");
         }
-        // The last of the rules, because `has_rules` looks for it.
-        match nft(None, &tables::removal(IPV4, &names.namespace)).await {
+        // The last of the rules, because `has_rules` looks for them.
+        match nft(None, &removal(IPV4)).await {
             Err(Error::Missing { .. }) => {}
             other => other?,
         }

@@ -59,6 +59,11 @@ impl Names {
         format!("{}-policy", self.namespace)
     }
 
+    /// The tables for the former holders of floating addresses, in the host's namespace.
+    pub fn former_holders_table(&self) -> String {
+        format!("{}-former", self.namespace)
+    }
+
     /// The file of the network namespace.
     pub fn path(&self) -> PathBuf {
         PathBuf::from("/run/netns").join(&self.namespace)

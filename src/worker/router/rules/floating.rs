@@ -35,7 +35,8 @@ pub(super) fn chains(rules: &mut Rules, own: &Side, floating: &Floating) {
     // a name server, they still reach it.
     let stray = format!("{ip} daddr @floating {ip} saddr != {pods} fib daddr type != local goto floating-refusal");
     rules.chain("floating-in", "filter hook prerouting priority -95", vec![held.clone(), stray]);
-    rules.chain("floating-out", "filter hook output priority -95", vec![held]);
+    // The packets that are passed on to a former holder are untracked.
+    rules.chain("floating-out", "filter hook output priority -95", vec![format!("ct state != untracked {held}")]);
     // Invalid packets must not reset their connection, and the announcer has answered neighbor solicitations.
     let refusal = ["ct state new meta l4proto tcp reject with tcp reset", "ct state new reject", "drop"];
     rules.chain("floating-refusal", "", refusal.map(str::to_owned).into());

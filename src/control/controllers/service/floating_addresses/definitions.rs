@@ -135,6 +135,7 @@ fn records() -> Value {
     let status = json!({"type": "object", "properties": {
         "holder": field("string", "The node that announces the address."),
         "epoch": {"type": "integer", "minimum": 0, "description": "Grows with every change of holder."},
+        "formerHolderAddress": field("string", "The machine that serves the connections from before the last move."),
         "reason": field("string", "Why the address may not answer."),
         "message": field("string", "The same in words, with the remedy."),
     }});

@@ -3,6 +3,7 @@
 //! A key is a record, or a node and stands for all addresses that it holds: those of a failed node move together.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use backup_model::SETTINGS;
@@ -133,9 +134,23 @@ impl Chooser<'_> {
             );
             Some(Problem::new(NO_ELIGIBLE_NODE, message))
         });
+        let is_move = choice.holder.as_deref().is_some_and(|holder| current != Some(holder));
         status.assign(choice.holder, state.revision().0);
+        if is_move {
+            status.former_holder_address = current.and_then(node).and_then(|former| working_address(former, address));
+        }
         Ok(status)
     }
+}
+
+/// A node's own address in the subnet of a floating address, if the node can still serve its open connections.
+fn working_address(node: &Stored, floating_address: IpAddr) -> Option<IpAddr> {
+    let machine = Machine::of(node);
+    if !machine.is_reachable || is_cut_off(node) {
+        return None;
+    }
+    let network = machine.networks.iter().find(|network| floating::is_host_of(network, floating_address))?;
+    Some(network.addr())
 }
 
 /// The nodes with ready endpoints, if the address's Services need one on the holder. Those that share it have one selector.

@@ -24,6 +24,8 @@ pub(super) struct Machine {
     pub networks: Vec<IpNet>,
     /// Whether it is Ready, and has announced no restart.
     pub is_available: bool,
+    /// Whether the leader hears from it. It may be shutting down.
+    pub is_reachable: bool,
     /// Whether an administrator keeps load balancers off it.
     pub is_excluded: bool,
     /// The MAC addresses of other hosts that answer for its floating addresses.
@@ -60,6 +62,7 @@ impl Machine {
             is_available: reason("Ready").is_some_and(|reason| reason != AGENT_RESTARTING)
                 && annotation(floating::STOPPING) != "true"
                 && metadata.deletion_timestamp.is_none(),
+            is_reachable: conditions.iter().any(|one| one.type_ == "Ready" && one.status != "Unknown"),
             is_excluded: metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDED)),
             conflicts: floating::parse_conflicts(annotation(floating::CONFLICTS)),
         }

@@ -3,13 +3,13 @@
 use super::super::programs::{ip, order};
 use super::{Cleanup, PATIENCE, Place, can_route, peer, pod, pod_ipv6, setup};
 use crate::announce::{self, Announcer, Mac, State};
-use crate::kernel::Router;
+use crate::kernel::{FormerHolders, Router};
 use crate::rules::{Floating, Planner};
 use base::Shutdown;
 use network_model::view::{Service, Slice, View};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,13 +131,35 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Asserts that this node's pod gets the connections from `client` to a Service, with the client's address.
-    fn serves(&self, (client, number): (&Place, u8), host: u8) {
+    /// Asserts that this node's pod gets the connections from `client` to a Service, with the client's address. Returns
+    /// the client's and the pod's end of one connection of each family.
+    fn serves(&self, (client, number): (&Place, u8), host: u8) -> Vec<(TcpStream, TcpStream)> {
+        let mut connections = Vec::new();
         for (from, to) in addresses(number).into_iter().zip(addresses(host)) {
             let stream = connect(client, (to, 80), PATIENCE).unwrap();
             let port = stream.local_addr().unwrap().port();
+            let mut accepted = None;
             until(&format!("a connection from {from}"), || {
-                self.listener.accept().is_ok_and(|(_, seen)| (seen.ip().to_canonical(), seen.port()) == (from, port))
+                accepted = self.listener.accept().ok();
+                accepted.as_ref().is_some_and(|(_, seen)| (seen.ip().to_canonical(), seen.port()) == (from, port))
+            });
+            let (accepted, _) = accepted.unwrap();
+            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            accepted.set_read_timeout(Some(PATIENCE)).unwrap();
+            connections.push((stream, accepted));
+        }
+        connections
+    }
+
+    /// Takes the address of the Service `WEB`, and waits until the client knows.
+    fn take_over(&self, lan: &Place, term: u64) {
+        self.assign(&[WEB], term);
+        self.reach(WEB, &State::Holding);
+        // The client sends nothing, so only an announcement can change its cache.
+        for address in addresses(WEB).map(|address| address.to_string()) {
+            until("the client to learn the new holder", || {
+                let entry = lan.run(order("ip", &["neighbour", "show", &address], None, "")).unwrap();
+                String::from_utf8_lossy(&entry).contains(&self.mac().to_string())
             });
         }
     }
@@ -183,6 +205,7 @@ fn floating_address_routes_to_its_service_and_can_move() {
             scope.spawn(move || node.machine.run(stopping.unless(node.announcer.run())));
         }
         one_holder(&lan, &foreign, &a, &b);
+        planned_move(&lan, &a, &b);
         partition(&lan, &a, &b);
         for node in [&a, &b] {
             node.assign(&[], 0);
@@ -225,17 +248,50 @@ fn one_holder(lan: &Place, foreign: &Place, a: &Node<'_>, b: &Node<'_>) {
     }
 }
 
+/// Sends a word each way.
+fn converse((client, server): &(TcpStream, TcpStream)) -> io::Result<()> {
+    for (mut sender, mut receiver) in [(client, server), (server, client)] {
+        sender.write_all(b"hello")?;
+        receiver.read_exact(&mut [0; 5])?;
+    }
+    Ok(())
+}
+
+fn planned_move(lan: &Place, a: &Node<'_>, b: &Node<'_>) {
+    let (short, long) = (a.serves((lan, CLIENT), WEB), a.serves((lan, CLIENT), WEB));
+    let mut former_holders = FormerHolders::new("cluster", NODES[1]);
+    let moved = addresses(WEB).into_iter().zip(addresses(FIRST_NODE)).collect();
+    b.machine.run(former_holders.set(&moved)).unwrap();
+    b.take_over(lan, 2);
+    a.apply();
+    b.apply();
+
+    let new = b.serves((lan, CLIENT), WEB);
+    for connection in short.iter().chain(&long).chain(&new) {
+        converse(connection).unwrap();
+    }
+    for (client, mut server) in short {
+        drop(client);
+        assert_eq!(server.read(&mut [0]).unwrap(), 0, "the end of the connection has not arrived");
+    }
+
+    b.machine.run(former_holders.set(&BTreeMap::new())).unwrap();
+    let tables = b.machine.run(order("nft", &["list", "tables"], None, "")).unwrap();
+    assert!(!String::from_utf8_lossy(&tables).contains("former"));
+    for (mut client, _server) in long {
+        client.write_all(b"hello").unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+    drop(new);
+    b.assign(&[], 0);
+    a.take_over(lan, 3);
+    a.apply();
+    b.apply();
+}
+
 fn partition(lan: &Place, a: &Node<'_>, b: &Node<'_>) {
     lan.run(ip(None, &format!("link set dev port{FIRST_NODE} nomaster\n"))).unwrap();
-    b.assign(&[WEB], 2);
-    b.reach(WEB, &State::Holding);
-    // The client sends nothing, so only an announcement can change its cache.
-    for address in addresses(WEB).map(|address| address.to_string()) {
-        until("the client to learn the new holder", || {
-            let entry = lan.run(order("ip", &["neighbour", "show", &address], None, "")).unwrap();
-            String::from_utf8_lossy(&entry).contains(&b.mac().to_string())
-        });
-    }
+    b.take_over(lan, 4);
     b.serves((lan, CLIENT), WEB);
 
     lan.run(ip(None, &format!("link set dev port{FIRST_NODE} master lan\n"))).unwrap();
