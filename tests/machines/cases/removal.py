@@ -38,7 +38,8 @@ def test_the_leader_leaves_and_joins_again(lab: Lab) -> None:
         assert refusal.status == 1 and "keeper" in refusal.stderr and "--accept-data-loss" in refusal.stderr, refusal
 
     machine.run("cp /etc/barque/kubeconfig /root/copy && cp /var/lib/barque/node/client.json /root/node.pem")
-    assert "2 masters" in machine.run("barque leave --accept-data-loss").output
+    output = machine.run("barque leave --accept-data-loss").output
+    assert "2 masters" in output and "Pods stop before they are replaced" not in output, output
     server = f"https://{others[0].address}:6443"
     assert "revoked" in machine.run(f"kubectl --kubeconfig /root/copy -s {server} get --raw /api", check=False).stderr
     assert "revoked" in machine.out(f"curl -sk --cert /root/node.pem {server}/api")

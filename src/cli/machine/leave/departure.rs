@@ -135,7 +135,7 @@ impl Departure {
             }
             return Err(Obstacle::NodeClaimed(address));
         }
-        let has_moves = view["level"].as_u64().is_some_and(|level| level >= u64::from(state::level::MOVES));
+        let has_moves = view["level"]["cluster"].as_u64().is_some_and(|level| level >= u64::from(state::level::MOVES));
         Ok(Self { client, master, node, node_name, is_clone, has_moves })
     }
 
