@@ -28,7 +28,9 @@ const BETWEEN: &str = "Key replacement has started: the new keys are in use, and
      2. Restart pods that use the API, such as operators: kubectl rollout restart\n  \
      3. Export the new keys to a new file and create a backup:\n     \
      barque backup file keys --to FILE; barque backup file create\n  \
-     4. Revoke the old keys: barque keys replace --finish\n";
+     4. Revoke the old keys: barque keys replace --finish\n\n\
+     If the keys were stolen and you use a backup store, run `barque backup disable` now, and enable a new\n\
+     store. The thief can read the old one, and its next backup would contain the new keys.\n";
 
 /// What is left to do at the end.
 const FINISHED: &str = "The old keys are revoked. Existing kubeconfigs and running pods still trust the old CA:\n\
