@@ -65,7 +65,7 @@ pub struct NodeFile {
     /// Devices of the machine that unprivileged pods can request as extended resources, without a device plugin. Each entry is one device; entries may have the same `resource`. A plugin that registers that resource takes its place. The CDI specifications in `/etc/cdi` and `/var/run/cdi` need no entry: each `kind` becomes a resource, unless agents share the machine or an administrator has added that name to the Node's capacity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<Vec<DeviceFile>>,
-    /// Directory in whose `pods` and `containers` log collectors find the logs. Defaults to `/var/log`, or to `agent/log` in `dir` if agents share the machine or `kubeletDir` is inside `dir`.
+    /// Directory in whose `pods` and `containers` log collectors find the logs. Defaults to `/var/log`, or `agent/log` in `dir` if agents share the machine or `kubeletDir` is inside `dir`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_logs_dir: Option<PathBuf>,
     /// Number of agents on this machine; each reports its share of the CPU and memory.

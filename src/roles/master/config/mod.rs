@@ -66,7 +66,7 @@ pub struct MasterFile {
     /// Log level and format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogFile>,
-    /// What `barque reboot` and `barque upgrade apply` may do to this machine. Beside a node, the stricter value counts. A change needs no restart. Defaults to the node's value, or to `restart` without a node.
+    /// What `barque reboot` and `barque upgrade apply` may do to this machine. Beside a node, the stricter value counts. A change needs no restart. Defaults to the node's value, or `restart` without a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<configuration::maintenance::Maintenance>,
 }

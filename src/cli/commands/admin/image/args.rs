@@ -52,7 +52,7 @@ pub enum ImageCommand {
         /// The name under which the image was imported
         #[arg(value_parser = parse_name)]
         name: Reference,
-        /// Remove it although workloads use it. Their new pods may fail to start
+        /// Remove it although workloads use it, or would after a rollback. Their new pods may fail to start
         #[arg(long)]
         force: bool,
         #[command(flatten)]
