@@ -19,6 +19,9 @@ pub struct Year {
     /// Only a few events
     #[arg(long, conflicts_with = "only")]
     short: bool,
+    /// A few events, with the database on a replicated volume in two emulated machines
+    #[arg(long, conflicts_with = "short")]
+    guests: bool,
     /// Only this event, such as `power-cut`; may be repeated
     #[arg(long, value_name = "EVENT")]
     only: Vec<String>,
@@ -46,6 +49,9 @@ impl Year {
         driver.args(self.without.iter().map(|feature| format!("--without={feature}")));
         if self.short {
             driver.arg("--short");
+        }
+        if self.guests {
+            driver.arg("--guests");
         }
         let status = driver.status().map_err(Error::system("run tests/machines/run_year.py from the checkout"))?;
         interruption::check()?;

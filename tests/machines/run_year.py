@@ -24,6 +24,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("program", type=Path, help="a development build of barque")
     parser.add_argument("--seed", type=int, default=0, help="draws the order of the events, and their victims")
     parser.add_argument("--short", action="store_true", help="only a few events, in ten minutes")
+    parser.add_argument("--guests", action="store_true", help="a few events, with a replicated volume in two guests")
     events = [event.value for event in plan.Event]
     parser.add_argument("--only", action="append", choices=events, metavar="EVENT", help="these events, in order")
     parser.add_argument("--without", choices=get_args(plan.Feature), help="switch a feature off; the year must fail")
@@ -32,11 +33,17 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def choose_steps(arguments: argparse.Namespace) -> list[plan.Step]:
+    if arguments.only:
+        return [plan.Step(plan.Event(name)) for name in arguments.only]
+    if arguments.guests:
+        return plan.YEAR_IN_GUESTS
+    return plan.SHORT_YEAR if arguments.short else plan.whole_year(arguments.seed)
+
+
 def main() -> int:
     arguments = parse_arguments()
-    steps = plan.SHORT_YEAR if arguments.short else plan.whole_year(arguments.seed)
-    if arguments.only:
-        steps = [plan.Step(plan.Event(name)) for name in arguments.only]
+    year = plan.Plan(choose_steps(arguments), arguments.seed, arguments.without, arguments.guests)
     os.umask(0o022)
     root.debian()
     remove_abandoned_sites()
@@ -48,7 +55,7 @@ def main() -> int:
         lab = Lab(Site(f"run-{os.getpid()}"), build_package(arguments.program, Path(directory)), keep=False)
         with runner.closing(lab):
             try:
-                record = driver.run(lab, steps, arguments.seed, arguments.without, logs / "commands.log")
+                record = driver.run(lab, year, logs / "commands.log")
             finally:
                 lab.site.save_logs(logs)
     violations = rules.judge(record)

@@ -17,7 +17,7 @@ def live_through(lab: Lab, steps: list[Step], without: Feature | None = None) ->
     lab.retire(FLEET)
     log = root.CACHE / "logs" / time.strftime("%Y%m%d-%H%M%S-year-commands.log")
     log.parent.mkdir(exist_ok=True)
-    record = driver.run(lab, steps, 0, without, log)
+    record = driver.run(lab, plan.Plan(steps, without=without), log)
     violations = rules.judge(record)
     print(f"{summary.text(record, violations)}\nCommands: {log}")
     if not without:
@@ -52,16 +52,21 @@ def request(host: str, second: int, error: str = "") -> Request:
     return Request(host, number=second, began=second, ended=second + 0.1, body="", error=error)
 
 
-def notification(code: str, second: int, event: str = "new") -> Object:
-    return {"event": event, "code": code, "subject": "", "message": "", "received": second}
+def notification(code: str, second: int, event: str = "new", subject: str = "m1") -> Object:
+    return {"event": event, "code": code, "subject": subject, "message": "", "received": second}
 
 
 def test_rules_excuse_only_the_announced_outage_of_the_database(_: Lab) -> None:
-    reboots = Episode(Event.REBOOTS, Span(10, 20), announces_database=True)
+    reboots = Episode(Event.REBOOTS, Span(10, 20), announced_outages=1)
     record = Record(Span(0, 100), [Episode(Event.STORE_AWAY, Span(0, 100)), reboots])
-    for failed, expected in ((ORDERS, 15), []), ((ORDERS, 30), ["planned"]), (("web", 15), ["planned"]):
-        record.requests = [request(*failed, "status 503")]
-        assert broken_rules(record) == expected, failed
+    for host, seconds, expected in (
+        (ORDERS, [11, 12, 13], []),
+        (ORDERS, [11, 12, 19], ["planned"]),
+        (ORDERS, [30], ["planned"]),
+        ("web", [15], ["planned"]),
+    ):
+        record.requests = [request(host, second, "status 503") for second in seconds]
+        assert broken_rules(record) == expected, (host, seconds)
 
 
 def test_rules_excuse_only_orders_between_a_named_backup_and_its_restore(_: Lab) -> None:
@@ -72,14 +77,21 @@ def test_rules_excuse_only_orders_between_a_named_backup_and_its_restore(_: Lab)
 
 
 def test_rules_want_a_true_notification_of_each_lasting_critical_finding(_: Lab) -> None:
-    full = {"severity": "critical", "code": "disk-full"}
-    record = Record(Span(0, 300), [Episode(Event.FULL_DISK, Span(0, 300))])
+    full = {"severity": "critical", "code": "disk-full", "subject": "m1"}
+    record = Record(Span(0, 300), [Episode(Event.FULL_DISK, Span(0, 300), victims=["m1"])])
+    record.requests = [request(ORDERS, 70, "status 503")]
     record.observations = [Observation(second, [full]) for second in (10, 70, 140)]
     for notifications, expected in (
         ([notification("disk-full", 80)], []),
         ([notification("disk-full", 135)], ["notified"]),
         ([notification("disk-full", 1), notification("disk-full", 5, "resolved")], ["notified"]),
         ([notification("disk-full", 80), notification("no-quorum", 80)], ["truthful"]),
+        ([notification("disk-full", 80, subject="m2")], ["notified", "truthful"]),
+        ([notification("disk-full", 80), notification("workload-down", 80, subject="StatefulSet shop/db")], []),
+        (
+            [notification("disk-full", 80), notification("workload-down", 80, subject="Deployment shop/web")],
+            ["truthful"],
+        ),
     ):
         record.notifications = notifications
         assert broken_rules(record) == expected, notifications

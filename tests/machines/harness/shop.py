@@ -21,9 +21,9 @@ from .network import Network
 from .process import until
 
 CLIENT = Path(__file__).with_name("shop_client.py")
+INTERVAL_SECONDS = 0.2
+TIMEOUT_SECONDS = 2
 APPS = "web", "api"
-# A connection that is open while its floating address moves to another node ends with one of these errors.
-RESETS = "ConnectionResetError", "RemoteDisconnected"
 GOOD_RELEASE = f"sleep 5; echo good >/www/index.html; httpd -h /www; {manifests.IDLE}"
 # Its page counts the starts of the container, because /www outlives a crash.
 BAD_RELEASE = """trap exit TERM; sleep 5; echo >>/tmp/www/starts; echo bad $(wc -l </tmp/www/starts) >/www/index.html
@@ -98,9 +98,10 @@ class Client:
 
 
 @contextmanager
-def requesting(network: Network, address: str, *targets: str) -> Iterator[Client]:
-    """Runs the client for targets of the form HOST or HOST/PATH."""
-    command = [*network.enter(), sys.executable, "-I", str(CLIENT), address, *targets]
+def requesting(network: Network, address: str, *targets: str, slowness: float = 1) -> Iterator[Client]:
+    """Runs the client for targets of the form HOST or HOST/PATH. `slowness` multiplies its interval and timeout."""
+    pace = str(slowness * INTERVAL_SECONDS), str(slowness * TIMEOUT_SECONDS)
+    command = [*network.enter(), sys.executable, "-I", str(CLIENT), *pace, address, *targets]
     with tempfile.NamedTemporaryFile() as log, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log):
         client = Client(Path(log.name))
         client.await_more()

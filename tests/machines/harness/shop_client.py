@@ -1,9 +1,9 @@
-"""Sends five requests a second to each of some hosts at one address, and prints one JSON line for each.
+"""Sends requests to each of some hosts at one address, and prints one JSON line for each.
 
-    shop_client.py ADDRESS HOST[/PATH]...
+    shop_client.py INTERVAL_SECONDS TIMEOUT_SECONDS ADDRESS HOST[/PATH]...
 
-Every request has a new connection and two seconds, and is not retried. Its query is a number that no other request to
-its host has. The program ends when its input is closed.
+Every request has a new connection, and is not retried. Its query is a number that no other request to its host has.
+The program ends when its input is closed.
 """
 
 import http.client
@@ -13,14 +13,11 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-INTERVAL_SECONDS = 0.2
-TIMEOUT_SECONDS = 2
 
-
-def request(address: str, target: str, number: int) -> None:
+def request(address: str, target: str, number: int, timeout: float) -> None:
     host, _, path = target.partition("/")
     began = time.monotonic()
-    connection = http.client.HTTPConnection(address, timeout=TIMEOUT_SECONDS)
+    connection = http.client.HTTPConnection(address, timeout=timeout)
     try:
         connection.request("GET", f"/{path}?{number}", headers={"Host": host})
         response = connection.getresponse()
@@ -32,7 +29,7 @@ def request(address: str, target: str, number: int) -> None:
     finally:
         connection.close()
     ended = time.monotonic()
-    if not error and ended - began > TIMEOUT_SECONDS:
+    if not error and ended - began > timeout:
         error = "TimeoutError"
     line = {"host": host, "number": number, "began": began, "ended": ended, "body": body, "error": error}
     sys.stdout.write(json.dumps(line) + "\n")
@@ -45,13 +42,13 @@ def is_input_closed_within(seconds: float) -> bool:
 
 
 def main() -> None:
-    address, *targets = sys.argv[1:]
+    interval, timeout, address, *targets = sys.argv[1:]
     number = 0
     with ThreadPoolExecutor(max_workers=64) as pool:
-        while not is_input_closed_within(INTERVAL_SECONDS):
+        while not is_input_closed_within(float(interval)):
             number += 1
             for target in targets:
-                pool.submit(request, address, target, number)
+                pool.submit(request, address, target, number, float(timeout))
 
 
 if __name__ == "__main__":

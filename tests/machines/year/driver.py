@@ -17,7 +17,7 @@ from . import health, leaks, pager, rules, setup
 from .console import Console
 from .events import Events
 from .operator import Operator
-from .plan import Event, Feature, Step, steps_without_store
+from .plan import Event, Plan, Step, steps_without_store
 from .premises import Premises
 from .record import ORDERS, STATELESS, Broken, Episode, Record, Span, Violation
 from .shop import Shop
@@ -26,15 +26,17 @@ from .shop import Shop
 RECOVERY_SECONDS_MAX = 660
 # A release that overlaps another event begins this long after it.
 OVERLAP_SECONDS = 20
+# With guests, the client and the recovery get this many times as long.
+SLOWNESS_OF_GUESTS = 5
 TARGETS = *STATELESS, f"{ORDERS}/cgi-bin/order"
 
 
-def run(lab: Lab, steps: list[Step], seed: int, without: Feature | None, log: Path) -> Record:
+def run(lab: Lab, plan: Plan, log: Path) -> Record:
     """Installs the site and lives through the steps. `log` gets every command with its output."""
     with ExitStack() as stack:
-        year = Year(lab, stack, seed, without, log)
+        year = Year(lab, stack, plan, log)
         try:
-            year.live_through(steps)
+            year.live_through(plan.steps)
         except Broken as broken:
             year.record.violations.append(broken.violation)
         except (Failure, AssertionError) as error:
@@ -43,7 +45,7 @@ def run(lab: Lab, steps: list[Step], seed: int, without: Feature | None, log: Pa
 
 
 class Year:
-    def __init__(self, lab: Lab, stack: ExitStack, seed: int, without: Feature | None, log: Path) -> None:
+    def __init__(self, lab: Lab, stack: ExitStack, plan: Plan, log: Path) -> None:
         print("Installing the site and the shop", file=sys.stderr, flush=True)
         self._network = lab.site.network
         (workstation,) = lab.site.boot(WORKSTATION)
@@ -51,18 +53,20 @@ class Year:
         self._console = Console(workstation, log)
         self._premises = Premises(lab.site, lab.package)
         self._webhook = Webhook(workstation)
-        self._fleet = setup.form_cluster(self._console, self._premises)
-        self._shop = Shop(self._console)
-        setup.open_shop(self._console, self._fleet, self._shop, stack.enter_context(s3.server(self._network)), without)
+        self._fleet = setup.form_cluster(self._console, self._premises, plan.has_guests)
+        self._shop = Shop(self._console, is_replicated=plan.has_guests)
+        store_url = stack.enter_context(s3.server(self._network))
+        setup.open_shop(self._console, self._fleet, self._shop, store_url, plan.without)
+        self._slowness = SLOWNESS_OF_GUESTS if plan.has_guests else 1
         address = self._network.address(setup.SHOP_ADDRESS)
-        self._client = stack.enter_context(requesting(self._network, address, *TARGETS))
+        self._client = stack.enter_context(requesting(self._network, address, *TARGETS, slowness=self._slowness))
         self._inventory = leaks.Inventory.take(self._fleet)
 
         self.record = Record(Span(time.monotonic()))
         stack.enter_context(health.observing(workstation, self.record))
         parts = self._console, self._premises, self._fleet, self._shop, self._client
         self._operator = Operator(*parts, self.record)
-        self._events = Events(lab, *parts, self._operator, self.record, seed)
+        self._events = Events(lab, *parts, self._operator, self.record, plan.seed)
         self._tolerated_codes: set[str] = set()
 
     def live_through(self, steps: list[Step]) -> None:
@@ -135,7 +139,8 @@ class Year:
             nonlocal reason
             self._premises.make_due_repairs()
             if not reason:
-                signs = self._webhook.findings(), self._webhook.heartbeats(), self._client.requests()
+                notifications = [it for it in self._webhook.findings() if it["code"] not in self._tolerated_codes]
+                signs = notifications, self._webhook.heartbeats(), self._client.requests()
                 if reason := pager.reason(episode.span.start, time.monotonic(), *signs):
                     self._console.note(f"The operator is called by {reason}")
             if reason:
@@ -147,10 +152,13 @@ class Year:
             return True
 
         try:
-            until("a healthy cluster", poll, timeout=RECOVERY_SECONDS_MAX, every=2)
+            until("a healthy cluster", poll, timeout=self._slowness * RECOVERY_SECONDS_MAX, every=2)
         except Failure as failure:
             raise Broken("healthy", f"After the event {episode.event.title}: {failure}") from None
         episode.span.end = time.monotonic()
+        # Reboots would hide at the end what processes have gathered.
+        for text in leaks.grown_processes(self._fleet, self._inventory):
+            self.record.violations.append(Violation("leaks", f"{text}, after the event {episode.event.title}"))
 
     def _look_for_leaks(self) -> None:
         """What a short-lived pod has left goes away by itself, so only what stays counts."""

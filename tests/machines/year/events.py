@@ -56,6 +56,7 @@ class Events:
 
     def cause(self, episode: Episode) -> None:
         actions: dict[Event, Callable[[], object]] = {
+            Event.REHEARSAL: lambda: setup.rehearse_restore(self._console, self._premises, self._fleet),
             Event.RELEASE: self._shop.release,
             Event.REBOOTS: lambda: self._reboot_all(episode),
             Event.UPGRADE: self._upgrade,
@@ -71,11 +72,12 @@ class Events:
             Event.RUNAWAY: lambda: self._fail_pipeline(f"image={self._shop.good_image}", "webReplicas=10000"),
             Event.DELETED_NAMESPACE: self._delete_namespace,
             Event.DROPPED_TABLE: self._drop_table,
-            Event.DEAD_MACHINE: self._kill_machine,
-            Event.LOST_MACHINE: lambda: self._premises.destroy([self._shop.database_machine(self._fleet)]),
+            Event.DEAD_MACHINE: lambda: self._kill_machine(episode),
+            Event.LOST_MACHINE: lambda: self._lose_machine(episode),
             Event.POWER_CUT: self._cut_power,
-            Event.FULL_DISK: lambda: self._premises.fill_disk(self._random.choice(self._fleet.masters)),
-            Event.PARTITION: self._partition,
+            Event.FULL_DISK: lambda: self._fill_disk(episode),
+            Event.DEAD_DISK: lambda: self._kill_disk(episode),
+            Event.PARTITION: lambda: self._partition(episode),
             Event.STORE_AWAY: lambda: s3.set_reachable(self._lab.site.network, False),
             Event.LOST_SITE: self._lose_site,
         }
@@ -83,7 +85,7 @@ class Events:
 
     def _reboot_all(self, episode: Episode) -> None:
         preview = self._console.attempt(documented(UPGRADES, "Reboot machines", "barque reboot --all --dry-run"))
-        episode.announces_database = DATABASE in preview.output
+        episode.announced_outages = preview.output.count(DATABASE)
         with firmware.watching(self._fleet.nodes) as power:
             self._console.run("barque reboot --all --allow-downtime")
         assert sorted(power.rebooted()) == sorted(machine.name for machine in self._fleet.nodes), power.rebooted()
@@ -110,7 +112,7 @@ class Events:
         page = "operate/machines.md", "Remove a machine"
         self._console.run(documented(*page, "kubectl annotate node", {"m2": machine.name}))
         plan = self._console.run(documented(*page, "barque drain", {"m2": machine.name}))
-        episode.announces_database = DATABASE in plan
+        episode.announced_outages = int(DATABASE in plan)
 
         def has_no_volume() -> bool:
             return self._shop.database_machine(self._fleet) is not machine
@@ -165,9 +167,30 @@ class Events:
             "orders to fail", lambda: any("does not exist" in request.body for request in self._client.requests()[-30:])
         )
 
-    def _kill_machine(self) -> None:
+    def _strike(self, episode: Episode, *machines: Machine) -> None:
+        episode.victims = [machine.name for machine in machines]
+        self._console.note(f"It hits {' and '.join(episode.victims)}")
+
+    def _lose_machine(self, episode: Episode) -> None:
+        machine = self._shop.database_machine(self._fleet)
+        self._strike(episode, machine)
+        self._premises.destroy([machine])
+
+    def _fill_disk(self, episode: Episode) -> None:
+        machine = self._random.choice(self._fleet.masters)
+        self._strike(episode, machine)
+        self._premises.fill_disk(machine)
+
+    def _kill_disk(self, episode: Episode) -> None:
+        machine = self._shop.database_machine(self._fleet)
+        self._strike(episode, machine)
+        self._premises.kill_disk(machine)
+
+    def _kill_machine(self, episode: Episode) -> None:
         machine = self._random.choice(self._fleet.nodes)
-        self._console.note(f"{machine.name} dies")
+        if self._shop.is_replicated:
+            machine = self._shop.database_machine(self._fleet)
+        self._strike(episode, machine)
         machine.power_cut()
         self._premises.repair_after(DEAD_MACHINE_SECONDS, f"{machine.name} is dead", machine.power_on)
 
@@ -182,11 +205,11 @@ class Events:
 
         self._premises.repair_after(POWER_CUT_SECONDS, "the power is off", power_on)
 
-    def _partition(self) -> None:
+    def _partition(self, episode: Episode) -> None:
         """Cuts a master and another node off from the other machines and from the clients."""
         network = self._lab.site.network
         minority = self._random.choice(self._fleet.masters), self._random.choice(self._fleet.workers)
-        self._console.note(f"{' and '.join(machine.name for machine in minority)} are cut off")
+        self._strike(episode, *minority)
         network.ip("link", "add", "island", "up", "type", "bridge")
         for machine in minority:
             network.ip("link", "set", machine.port, "master", "island")

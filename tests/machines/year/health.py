@@ -14,6 +14,7 @@ from harness.process import Cancelled, Failure
 from harness.shop import Client
 
 from .record import Observation, Record
+from .shop import DATABASE_TAINT
 
 OBSERVATION_SECONDS = 5
 # The shop has recovered once no request has failed for this long.
@@ -72,12 +73,15 @@ def assert_healthy(fleet: Fleet, client: Client, tolerated_codes: set[str]) -> N
     assert usable == {machine.name: True for machine in fleet.nodes}, f"nodes that take pods: {usable}"
     for workload in fleet.items("deployments,statefulsets,daemonsets -A"):
         assert _is_complete(workload), f"{workload['metadata']['name']} is incomplete: {workload['status']}"
+    for volume in json.loads(fleet.admin.out("barque volume list -o json"))["volumes"]:
+        assert volume["health"] in ("Local", "InSync"), volume
     moves = fleet.admin.out("barque rebalance --dry-run")
     assert "No pod needs to move" in moves, moves
 
 
 def _takes_pods(node: Object) -> bool:
-    return is_ready(node) and not node["spec"].get("unschedulable") and not node["spec"].get("taints")
+    taints = [taint for taint in node["spec"].get("taints", []) if taint["key"] != DATABASE_TAINT]
+    return is_ready(node) and not node["spec"].get("unschedulable") and not taints
 
 
 def _is_complete(workload: Object) -> bool:

@@ -38,15 +38,27 @@ class Inventory:
     def take(fleet: Fleet) -> "Inventory":
         resources = ",".join(fleet.admin.out("kubectl api-resources --verbs=list -o name").split())
         kinds = fleet.admin.out(f"kubectl get {resources} -A --no-headers -o custom-columns=:kind").split()
-        memory_kib: dict[str, int] = {}
-        for machine in fleet.nodes:
-            for line in machine.out(MEMORY).splitlines():
-                unit, _, kib, _ = line.split()
-                memory_kib[unit] = max(memory_kib.get(unit, 0), int(kib))
         objects = Counter(kind for kind in kinds if kind not in UNCOUNTED)
         # A join token stays until it expires after a day.
         objects["Secret"] -= fleet.admin.out("kubectl get secrets -n kube-system -o name").count("/join-token-")
-        return Inventory(objects, memory_kib)
+        return Inventory(objects, _memory_kib(fleet))
+
+
+def _memory_kib(fleet: Fleet) -> dict[str, int]:
+    memory_kib: dict[str, int] = {}
+    for machine in fleet.nodes:
+        for line in machine.out(MEMORY).splitlines():
+            unit, _, kib, _ = line.split()
+            memory_kib[unit] = max(memory_kib.get(unit, 0), int(kib))
+    return memory_kib
+
+
+def grown_processes(fleet: Fleet, start: Inventory) -> list[str]:
+    grown = []
+    for unit, kib in _memory_kib(fleet).items():
+        if kib > MEMORY_GROWTH_MAX * start.memory_kib[unit]:
+            grown.append(f"{unit} has {kib // 1024} MiB, and had {start.memory_kib[unit] // 1024} MiB at the start")
+    return grown
 
 
 def find(fleet: Fleet, start: Inventory) -> list[str]:
@@ -55,9 +67,6 @@ def find(fleet: Fleet, start: Inventory) -> list[str]:
     for kind, count in now.objects.items():
         if count > start.objects[kind] + HISTORIES.get(kind, 0):
             leaks.append(f"{count} objects of kind {kind}, after {start.objects[kind]} at the start")
-    for unit, kib in now.memory_kib.items():
-        if kib > MEMORY_GROWTH_MAX * start.memory_kib[unit]:
-            leaks.append(f"{unit} has {kib // 1024} MiB, after {start.memory_kib[unit] // 1024} MiB at the start")
 
     pods = fleet.items("pods -A")
     for pod in pods:

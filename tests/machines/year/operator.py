@@ -20,11 +20,11 @@ from . import health, pager, setup
 from .console import Console, commands_in, documented, printed
 from .premises import DISK, Premises
 from .record import Broken, Record, Span
+from .setup import RESTORE_CLUSTER
 from .shop import NAMESPACE, Shop
 
 MACHINES = "operate/machines.md"
 RESTORE = "operate/restore.md"
-RESTORE_CLUSTER = "operate/restore-cluster.md", "Restore the whole cluster"
 CLAIM = "pvc/data-db-0"
 
 
@@ -52,10 +52,15 @@ class Operator:
         self._look_at_failing_orders()
 
     def take_release_back(self) -> None:
-        """Asks why a release fails, and applies the earlier manifest, as the answer advises."""
-        answer = self._console.attempt(f"barque why -n {NAMESPACE} -o json")
-        if not json.loads(answer.stdout)["findings"]:
+        """Asks why a release fails. Runs the printed command that takes it back, or else corrects the mistake."""
+        findings = json.loads(self._console.attempt(f"barque why -n {NAMESPACE} -o json").stdout)["findings"]
+        if not findings:
             raise Broken("advice", "A release has failed, and `barque why` finds no cause.")
+        for finding in findings:
+            command = finding["command"] or ""
+            if finding["commandFixes"] or command.startswith("helm rollback"):
+                self._console.run(command)
+                return
         self._shop.return_to_good_release()
 
     def _deal_with(self, finding: Object) -> bool:
@@ -70,6 +75,9 @@ class Operator:
                 machine = self._fleet.machine(subject)
                 self._console.run(f"{printed(finding['remedy'], 'du ')} {DISK}", on=machine)
                 self._premises.clean_disk(machine)
+            case "volume-degraded" if named := [it for it in self._premises.dead_disks if it in finding["message"]]:
+                self._console.note(f"The disk of {named[0]} is replaced")
+                self._premises.replace_disk(self._fleet.machine(named[0]))
             case "node-disk-pressure" if "systemctl restart" in finding["remedy"]:
                 self._console.run(printed(finding["remedy"], "systemctl restart"), on=self._fleet.machine(subject))
             case "workload-rolled-back" | "workload-not-rolled-back":
@@ -133,8 +141,7 @@ class Operator:
         first, second, third, *workers = self._premises.deliver(*DISPOSABLE)
         self._record.closures[-1].end = time.monotonic()
         self._premises.destroyed.clear()
-        first.write("/root/recovery.json", console.workstation.out("cat /root/recovery.json"), "600")
-        output = self._restore(documented(*RESTORE_CLUSTER, "barque init --restore"), on=first)
+        output = self._restore(setup.begin_restore(console, first), on=first)
         for machine in second, third:
             console.run(join_command(output), on=machine)
         fleet.masters = [first, second, third]

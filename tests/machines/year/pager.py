@@ -25,14 +25,9 @@ def reason(
     since: float, now: float, notifications: list[Object], heartbeats: list[float], requests: list[Request]
 ) -> str:
     """Why the operator is called for what has happened since that time; empty if nobody is."""
-    last_events = {}
     for notification in notifications:
-        last_events[notification["code"], notification["subject"]] = notification["event"]
         if notification["received"] > since and notification["event"] == "new":
             return f"the notification {notification['code']}"
-    # Barque does not repeat a rollback that recurs before it has reported the end of the last one.
-    if any(code == "workload-rolled-back" and event != "resolved" for (code, _), event in last_events.items()):
-        return "a rollback whose end was not notified"
     if heartbeats and now - heartbeats[-1] > MISSING_HEARTBEAT_SECONDS:
         return "a missing heartbeat"
     failed = failing_orders(requests)

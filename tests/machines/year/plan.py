@@ -13,6 +13,7 @@ Feature = Literal["moves", "rollbacks", "notifications"]
 class Event(Enum):
     """The value names the event on the command line, and in the report with spaces for its dashes."""
 
+    REHEARSAL = "rehearsal"
     RELEASE = "release"
     REBOOTS = "reboots"
     UPGRADE = "upgrade"
@@ -32,6 +33,7 @@ class Event(Enum):
     LOST_MACHINE = "lost-machine"
     POWER_CUT = "power-cut"
     FULL_DISK = "full-disk"
+    DEAD_DISK = "dead-disk"
     PARTITION = "partition"
     STORE_AWAY = "store-away"
     LOST_SITE = "lost-site"
@@ -48,6 +50,7 @@ class Event(Enum):
 
 
 PLANNED = (
+    Event.REHEARSAL,
     Event.RELEASE,
     Event.REBOOTS,
     Event.UPGRADE,
@@ -58,8 +61,8 @@ PLANNED = (
 )
 BAD_RELEASES = Event.CRASHING_RELEASE, Event.UNREADY_RELEASE, Event.MISSING_IMAGE, Event.MISSING_SECRET
 MISTAKES = *BAD_RELEASES, Event.BAD_UPGRADE, Event.RUNAWAY, Event.DELETED_NAMESPACE, Event.DROPPED_TABLE
-# Every other event occurs once in a year.
-REPEATS = {Event.RELEASE: 24, Event.REBOOTS: 4, Event.DEAD_MACHINE: 2}
+# Every other event occurs once in a year. Only guests have disks that can die.
+REPEATS = {Event.RELEASE: 24, Event.REBOOTS: 4, Event.DEAD_MACHINE: 2, Event.DEAD_DISK: 0}
 # One event of each of these kinds has a release at the same time.
 MEETS_A_RELEASE = Event.REBOOTS, Event.UPGRADE, Event.DEAD_MACHINE, Event.PARTITION
 NEEDS_THE_STORE = Event.DROPPED_TABLE, Event.LOST_MACHINE, Event.LOST_SITE
@@ -80,6 +83,23 @@ SHORT_YEAR = [
     Step(Event.LOST_MACHINE),
     Step(Event.LOST_SITE),
 ]
+YEAR_IN_GUESTS = [
+    Step(Event.RELEASE),
+    Step(Event.DEAD_DISK),
+    Step(Event.REBOOTS),
+    Step(Event.DROPPED_TABLE),
+    Step(Event.DEAD_MACHINE, has_release=True),
+]
+
+
+@dataclass(frozen=True)
+class Plan:
+    steps: list[Step]
+    # Draws the victims of the events.
+    seed: int = 0
+    without: Feature | None = None
+    # Whether the two machines without a master are emulated, and replicate the database's volume.
+    has_guests: bool = False
 
 
 def whole_year(seed: int) -> list[Step]:
@@ -88,13 +108,14 @@ def whole_year(seed: int) -> list[Step]:
         count = REPEATS.get(event, 1) - MEETS_A_RELEASE.count(event)
         if event is Event.RELEASE:
             count -= len(MEETS_A_RELEASE)
-        if event is not Event.LOST_SITE:
+        if event not in (Event.REHEARSAL, Event.LOST_SITE):
             steps += [Step(event)] * count
 
     generator = random.Random(seed)
     while True:
         generator.shuffle(steps)
-        year = [*steps, Step(Event.LOST_SITE)]
+        # The production checklist asks for the rehearsal.
+        year = [Step(Event.REHEARSAL), *steps, Step(Event.LOST_SITE)]
         if _is_possible([step.event for step in year]):
             return year
 

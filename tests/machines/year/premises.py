@@ -5,23 +5,36 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.guest import Guest
 from harness.machine import Machine
+from harness.replicas import VOLUMES
 from harness.site import Site, on_each
 
 DISK = "/var/lib/barque"
-# Each machine has a disk of its own, which can fill up. XFS gives backups their snapshots.
-CREATE_DISK = f"""truncate --size 6G /var/lib/disk.img
-mkfs.xfs -q /var/lib/disk.img
-mkdir -p {DISK}
-echo '/var/lib/disk.img {DISK} xfs loop 0 0' >>/etc/fstab
-systemctl daemon-reload
-mount {DISK}"""
+DISK_IMAGE = "/var/lib/disk.img"
+# XFS gives backups their snapshots.
+FORMAT_DISK = f"truncate --size 6G {DISK_IMAGE}; mkfs.xfs -q {DISK_IMAGE}"
+# Every read and write is then beyond the end of the device.
+KILL_DISK = f"""truncate --size 0 {DISK_IMAGE}
+losetup --set-capacity $(losetup --noheadings --output NAME --associated {DISK_IMAGE})"""
+REPLACE_DISK = f"""systemctl stop barque-node
+umount --recursive {VOLUMES}
+rm {DISK_IMAGE}
+{FORMAT_DISK}
+mount {VOLUMES}
+systemctl start barque-node"""
 FILLER = f"{DISK}/forgotten/core"
 # Below the reserve of a master, which goes on running.
 FREE_MIB_OF_A_FULL_DISK = 300
 FILL_DISK = f"""mkdir -p $(dirname {FILLER})
 free=$(df --block-size 1M --output=avail {DISK} | tail -n 1)
 fallocate --length $((free - {FREE_MIB_OF_A_FULL_DISK}))M {FILLER}"""
+
+
+def add_disk(machine: Machine, directory: str) -> None:
+    """Gives a machine a disk of its own, which can fill up or die."""
+    machine.run(f"{FORMAT_DISK}; echo '{DISK_IMAGE} {directory} xfs loop 0 0' >>/etc/fstab")
+    machine.run(f"systemctl daemon-reload; mkdir -p {directory}; mount {directory}")
 
 
 @dataclass(frozen=True)
@@ -39,6 +52,7 @@ class Premises:
         self.package = package
         self.destroyed: set[str] = set()
         self.full_disks: set[str] = set()
+        self.dead_disks: set[str] = set()
         self._repairs: list[Repair] = []
 
     def deliver(self, *names: str) -> list[Machine]:
@@ -46,7 +60,8 @@ class Premises:
         for name in self.destroyed.intersection(names):
             self.site.discard(self.site.machine(name))
         machines = self.site.boot(*names)
-        on_each(machines, lambda machine: machine.run(CREATE_DISK))
+        # A guest gets a disk only for its volumes, once it has joined.
+        on_each([it for it in machines if not isinstance(it, Guest)], lambda machine: add_disk(machine, DISK))
         on_each(machines, lambda machine: machine.install(self.package))
         self.destroyed -= set(names)
         return machines
@@ -63,6 +78,14 @@ class Premises:
         machine.run(f"rm {FILLER}")
         self.full_disks.remove(machine.name)
 
+    def kill_disk(self, machine: Machine) -> None:
+        machine.run(KILL_DISK)
+        self.dead_disks.add(machine.name)
+
+    def replace_disk(self, machine: Machine) -> None:
+        machine.run(REPLACE_DISK, timeout=600)
+        self.dead_disks.remove(machine.name)
+
     def repair_after(self, seconds: float, what: str, action: Callable[[], object]) -> None:
         """Schedules the end of a fault that somebody other than the operator repairs."""
         self._repairs.append(Repair(what, time.monotonic() + seconds, action))
@@ -77,4 +100,5 @@ class Premises:
             *(repair.what for repair in self._repairs),
             *(f"{name} is destroyed" for name in self.destroyed),
             *(f"the disk of {name} is full" for name in self.full_disks),
+            *(f"the disk of {name} is dead" for name in self.dead_disks),
         ]

@@ -32,8 +32,10 @@ class Episode:
     span: Span
     # What people have run for it.
     commands: list[str] = field(default_factory=list)
-    # Whether Barque has said beforehand that the database would be down.
-    announces_database: bool = False
+    # How often Barque has said beforehand that the database would be down.
+    announced_outages: int = 0
+    # The names of the machines that an accident has hit.
+    victims: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

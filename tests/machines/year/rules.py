@@ -3,6 +3,7 @@
 from collections import defaultdict
 from itertools import pairwise
 
+from harness.manifests import Object
 from harness.shop import Request
 
 from .plan import BAD_RELEASES, Event
@@ -24,7 +25,13 @@ NOTIFIED_AFTER_SECONDS = 120
 HEARTBEAT_SECONDS = 60
 # A finding waits a minute to be sent, and messages are a minute apart.
 NOTIFICATION_DELAY_SECONDS = 120
+# Failed requests that are further apart belong to different outages.
+OUTAGE_GAP_SECONDS = 3
 
+# The subject of these codes is a machine.
+MACHINE_CODES = "master-", "node-not-ready", "node-disk-pressure", "disk-"
+# The host that fails while each workload is down. Without any other, such as the Ingress, `web` fails too.
+HOST_OF_WORKLOAD = {"Deployment shop/api": "api", "StatefulSet shop/db": ORDERS}
 MACHINE_IS_AWAY = {
     "master-unreachable",
     "master-cut-off",
@@ -47,6 +54,7 @@ TRUE_CODES: dict[Event, set[str]] = {
     Event.PARTITION: MACHINE_IS_AWAY | {"no-quorum"},
     Event.POWER_CUT: {"no-quorum", "workload-down"},
     Event.FULL_DISK: {"disk-filling", "disk-full", "node-disk-pressure", "workload-down"},
+    Event.DEAD_DISK: {"volume-degraded", "workload-down", "store-backup-failed"},
     Event.STORE_AWAY: {"store-backup-failed", "store-drill-failed", "store-prune-failed", "backup-failed"},
     Event.LOST_SITE: {"heartbeat-paused", "workload-down"},
 }
@@ -72,19 +80,35 @@ def _overlaps(request: Request, span: Span) -> bool:
     return span.start <= request.ended and request.began <= span.end
 
 
-def _may_fail(record: Record, request: Request) -> bool:
-    for episode in record.episodes:
-        if not _overlaps(request, episode.span) or episode.event in HARMLESS:
+def outages(record: Record, host: str) -> list[Span]:
+    """The periods in which requests to a host began and failed."""
+    spans: list[Span] = []
+    for request in record.requests:
+        if request.host != host or not request.error:
             continue
-        if episode.event.category != "planned" or (episode.announces_database and request.host == ORDERS):
-            return True
-    return False
+        if not spans or request.began > spans[-1].end + OUTAGE_GAP_SECONDS:
+            spans.append(Span(request.began))
+        spans[-1].end = request.began
+    return spans
+
+
+def _announced_outages(record: Record) -> list[Span]:
+    """The longest outages of the database in each episode, as many as were announced."""
+    of_database = sorted(outages(record, ORDERS), key=lambda span: span.start - span.end)
+    announced = []
+    for episode in record.episodes:
+        announced += [span for span in of_database if episode.span.contains(span.start)][: episode.announced_outages]
+    return announced
 
 
 def _failed_planned_requests(record: Record) -> list[Violation]:
+    announced = _announced_outages(record)
+    mishaps = [it.span for it in record.episodes if it.event.category != "planned" and it.event not in HARMLESS]
     failures: dict[str, list[Request]] = defaultdict(list)
     for request in record.requests:
-        if request.error and not _may_fail(record, request):
+        if not request.error or any(_overlaps(request, span) for span in mishaps):
+            continue
+        if request.host != ORDERS or not any(span.contains(request.began) for span in announced):
             failures[request.host].append(request)
     violations = []
     for host, requests in failures.items():
@@ -154,19 +178,30 @@ def _missing_notifications(record: Record) -> list[Violation]:
     return violations
 
 
+def _is_true(record: Record, notification: Object) -> bool:
+    """Whether an event explains the notification, and has hit the machine or workload that it names."""
+    code, subject, time = notification["code"], notification["subject"], notification["received"]
+    just_before = Span(time - NOTIFICATION_DELAY_SECONDS, time)
+    causes = []
+    for episode in record.episodes:
+        is_recent = episode.span.start <= time and just_before.start <= episode.span.end
+        if is_recent and code in TRUE_CODES.get(episode.event, ()):
+            causes.append(episode)
+    if code.startswith(MACHINE_CODES):
+        return any(subject in episode.victims for episode in causes)
+    if code == "workload-down":
+        host = HOST_OF_WORKLOAD.get(subject, "web")
+        if not any(span.start <= time and just_before.start <= span.end for span in outages(record, host)):
+            return False
+    return bool(causes)
+
+
 def _false_notifications(record: Record) -> list[Violation]:
     violations = []
     for notification in record.notifications:
-        if notification["event"] != "new":
-            continue
-        time = notification["received"]
-        true_codes: set[str] = set()
-        for episode in record.episodes:
-            if episode.span.start <= time <= episode.span.end + NOTIFICATION_DELAY_SECONDS:
-                true_codes |= TRUE_CODES.get(episode.event, set())
-        if notification["code"] not in true_codes:
-            text = f"{notification['code']} at {record.describe(time)}: {notification['message']}"
-            violations.append(Violation("truthful", text))
+        if notification["event"] == "new" and not _is_true(record, notification):
+            moment = record.describe(notification["received"])
+            violations.append(Violation("truthful", f"{notification['code']} at {moment}: {notification['message']}"))
     return violations
 
 

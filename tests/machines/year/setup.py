@@ -3,32 +3,45 @@
 from harness import s3, webhook
 from harness.cluster import KUBECONFIG, join_command
 from harness.fleet import MASTERS, WORKERS, Fleet
+from harness.guest import Guest
 from harness.host_images import POSTGRES, TRAEFIK, with_images
+from harness.lab import DISPOSABLE, GUESTS
 from harness.machine import Machine
 from harness.process import until
+from harness.replicas import VOLUMES
 
 from .console import Console, documented
 from .plan import Feature
-from .premises import Premises
-from .shop import NAMESPACE, Shop
+from .premises import Premises, add_disk
+from .shop import DATABASE_TAINT, NAMESPACE, PSQL, Shop
 
 API_ADDRESS = 200
 SHOP_ADDRESS = 240
 COLLEAGUE = "alice"
 # The machines share the host's memory, and each master would take all of it for its own.
-LIMIT_THE_STATE = "echo 'stateMibMax: 256' >>/etc/barque/master.yaml; systemctl restart barque-master"
+MASTER_SETTINGS = "stateMibMax: 256"
+# On a loaded host a guest misses heartbeats for seconds.
+MASTER_SETTINGS_FOR_GUESTS = "timers: {nodeGraceMs: 10000}"
 # Nodes would keep a removed image for ten minutes, which is two months of this year.
-SHORTEN_IMAGE_AGE = "echo 'imageCleanup: {minAgeSeconds: 10}' >>/etc/barque/node.yaml; systemctl restart barque-node"
+NODE_SETTINGS = "imageCleanup: {minAgeSeconds: 10}"
 CHECKLIST = "start/production.md"
+RESTORE_CLUSTER = "operate/restore-cluster.md", "Restore the whole cluster"
+
+
+def _configure(machine: Machine, role: str, settings: str) -> None:
+    machine.run(f"echo '{settings}' >>/etc/barque/{role}.yaml; systemctl restart barque-{role}")
 
 
 def prepare(console: Console, fleet: Fleet, machine: Machine) -> None:
     """What the checklist asks of each machine that has joined."""
     console.run("barque doctor --live-restore", on=machine)
-    machine.run(SHORTEN_IMAGE_AGE)
+    if isinstance(machine, Guest):
+        add_disk(machine, VOLUMES)
+        console.run(f"kubectl taint node {machine.name} {DATABASE_TAINT}:NoSchedule")
+    _configure(machine, "node", NODE_SETTINGS)
     if machine in fleet.masters:
         fleet.wait_healthy()
-        machine.run(LIMIT_THE_STATE)
+        _configure(machine, "master", MASTER_SETTINGS)
     fleet.wait_healthy()
 
 
@@ -44,8 +57,9 @@ def enable_notifications(console: Console) -> None:
     console.run(documented("operate/notifications.md", "Enable notifications", "barque notify enable", values))
 
 
-def form_cluster(console: Console, premises: Premises) -> Fleet:
-    first, second, third, *workers = premises.deliver(*MASTERS, *WORKERS[:2])
+def form_cluster(console: Console, premises: Premises, has_guests: bool) -> Fleet:
+    premises.site.has_lean_guests = True
+    first, second, third, *workers = premises.deliver(*MASTERS, *(GUESTS[1:] if has_guests else WORKERS[:2]))
     join = join_command(console.run(f"barque init --api-address {first.network.address(API_ADDRESS)}", on=first))
     for machine in second, third:
         console.run(join, on=machine)
@@ -53,10 +67,16 @@ def form_cluster(console: Console, premises: Premises) -> Fleet:
     console.workstation.write(KUBECONFIG, first.out("cat operator.kubeconfig"), "600")
 
     fleet = Fleet(premises.site, console.workstation, [first, second, third])
+    for master in fleet.masters if has_guests else []:
+        _configure(master, "master", MASTER_SETTINGS_FOR_GUESTS)
+        fleet.wait_healthy()
     add_nodes(console, fleet, workers)
     for machine in fleet.nodes:
         prepare(console, fleet, machine)
     console.run(documented(CHECKLIST, "Machines and network", "barque net check"))
+    for secret in fleet.admin.out("kubectl get secrets -n kube-system -o name").split():
+        if "/join-token-" in secret:
+            console.run(f"kubectl delete -n kube-system {secret}")
     return fleet
 
 
@@ -88,4 +108,28 @@ def open_shop(console: Console, fleet: Fleet, shop: Shop, store_url: str, withou
     console.run(documented(CHECKLIST, "Data", "barque backup drill"))
     backups = console.run(documented(CHECKLIST, "Data", "barque backup list"))
     assert "live files" not in backups, backups
+    console.run(documented(CHECKLIST, "Security", "barque access"))
+    console.attempt(documented(CHECKLIST, "Failures and maintenance", "barque plan --lose-each") + " -o json")
+    console.run(documented("operate/upgrades.md", "Schedule reboots", "barque reboot schedule"))
     until("a cluster without findings", lambda: workstation.run("barque status --check --workloads"), every=2)
+
+
+def begin_restore(console: Console, machine: Machine) -> str:
+    """Copies the recovery file to a new machine, and returns the command that restores the cluster there."""
+    machine.write("/root/recovery.json", console.workstation.out("cat /root/recovery.json"), "600")
+    return documented(*RESTORE_CLUSTER, "barque init --restore")
+
+
+def rehearse_restore(console: Console, premises: Premises, fleet: Fleet) -> None:
+    """Restores the shop on three other machines in the same network, which reach only the store."""
+    machines = first, *others = premises.deliver(*DISPOSABLE[:3])
+    for machine in machines:
+        machine.run("\n".join(f"ip route add blackhole {original.address}" for original in fleet.nodes))
+    join = join_command(console.run(f"{begin_restore(console, first)} --rehearsal", on=first))
+    for machine in others:
+        console.run(join, on=machine)
+    until("the rehearsal's database", lambda: first.run(f"{PSQL} 'SELECT count(*) FROM orders'"), every=2)
+    leave = documented(RESTORE_CLUSTER[0], "Rehearse a restore", "barque leave")
+    for machine in reversed(machines):
+        console.run(leave, on=machine)
+        premises.site.discard(machine)

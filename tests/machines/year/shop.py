@@ -14,14 +14,17 @@ NAMESPACE = "shop"
 CHART = Path(__file__).with_name("chart")
 HELM = Path(os.environ.get("BARQUE_CLIENTS", Path.home() / ".cache/barque/clients")) / "helm-of-1.37"
 IMAGES_KEPT = 5
+# Guests are too slow for any other pod.
+DATABASE_TAINT = "database"
 UPGRADE = f"helm upgrade shop chart -n {NAMESPACE} --history-max 5 --wait"
 PSQL = f"kubectl -n {NAMESPACE} exec db-0 -c postgres -- psql -h 127.0.0.1 -U postgres -XAtq -c"
 
 
 class Shop:
-    def __init__(self, console: Console) -> None:
+    def __init__(self, console: Console, is_replicated: bool) -> None:
         self._console = console
         self._workstation = console.workstation
+        self.is_replicated = is_replicated
         self._releases = 0
         self._imported: list[str] = []
         self.good_image = ""
@@ -30,6 +33,8 @@ class Shop:
         self._workstation.write("/usr/local/bin/helm", HELM.read_bytes(), "755")
         for file in host("find", CHART, "-type", "f", "-printf", "%P\n").split():
             self._workstation.write(f"/root/chart/{file}", (CHART / file).read_bytes())
+        if self.is_replicated:
+            self._workstation.run("sed -i 's/^replicated: false/replicated: true/' chart/values.yaml")
         self.good_image = self.import_image()
         self._console.run(f"{self._good_upgrade()} --install")
         until("the table", lambda: self._workstation.run(f"{PSQL} 'CREATE TABLE orders (number int PRIMARY KEY)'"))

@@ -33,18 +33,6 @@ def text(record: Record, violations: list[Violation]) -> str:
     return "\n".join([*lines, *(f"BROKEN {violation.rule}: {violation.text}" for violation in violations)])
 
 
-def _failures(record: Record, host: str) -> list[Span]:
-    """The periods with failed requests. Each failure stands for a second."""
-    spans: list[Span] = []
-    for request in record.requests:
-        if request.host != host or not request.error:
-            continue
-        if not spans or not spans[-1].contains(request.began):
-            spans.append(Span(request.began))
-        spans[-1].end = request.began + 1
-    return spans
-
-
 def report(record: Record, violations: list[Violation]) -> Object:
     """The input of chaos/year.rs. Its times are seconds since the shop opened."""
     start = record.span.start
@@ -54,7 +42,9 @@ def report(record: Record, violations: list[Violation]) -> Object:
 
     failures = []
     for host in *STATELESS, ORDERS:
-        failures.append({"host": host, "periods": [seconds(span) for span in _failures(record, host)]})
+        # The last failure stands for a second.
+        periods = [seconds(Span(span.start, span.end + 1)) for span in rules.outages(record, host)]
+        failures.append({"host": host, "periods": periods})
     return {
         "seconds": record.span.end - start,
         "requests": len(record.requests),

@@ -9,6 +9,7 @@ spec:
     metadata:
       labels: {app: db}
     spec:
+      tolerations: [{key: database, operator: Exists}]
       containers:
         - name: postgres
           image: {{ .Values.databaseImage }}
@@ -56,6 +57,9 @@ spec:
         annotations: {backup.barque/schedule: "*/2 * * * *"}
       spec:
         accessModes: [ReadWriteOnce]
+        {{- if .Values.replicated }}
+        storageClassName: replicated
+        {{- end }}
         resources:
           requests: {storage: 256Mi}
 ---
