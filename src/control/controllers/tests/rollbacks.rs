@@ -297,6 +297,18 @@ async fn log_lines_are_kept_out_of_sight_and_removed_with_their_replica_set_or_d
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_lines_of_a_second_rollback_replace_those_of_the_first() {
+    let mut site = Site::start().await;
+    let key = release(&mut site, 3, "crashing", |_| {}).await;
+    until_rolled_back(&mut site, &key).await;
+    serves(&mut site, "good", 3).await;
+    assert_eq!(kept_logs(&site, &key).unwrap().revision, 2);
+
+    site.release(&key, "hanging");
+    site.until("the lines of revision 3", 800, |site| kept_logs(site, &key).unwrap().revision == 3).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn agents_that_hang_delay_a_rollback_by_two_seconds() {
     let hanging: AskAgent = Arc::new(|_, _| std::future::pending().boxed());
     let mut site = Site::start_with(state::level::ROLLBACKS, hanging).await;

@@ -45,7 +45,11 @@ pub(super) async fn keep(context: &Context, state: &State, failed: Failed<'_>) -
     let logs = KeptLogs { replica_set_uid, revision: failed.revision, pods };
     let mut draft = Draft::new();
     draft.require_exists(failed.set);
-    draft.record(key, logs.record(failed.deployment, base::clock::now())?);
+    let record = logs.record(failed.deployment, base::clock::now())?;
+    match state.get(&key) {
+        Some(earlier) => draft.replace(earlier, record),
+        None => draft.record(key, record),
+    }
     draft.commit(&context.store).await?;
     Ok(true)
 }
