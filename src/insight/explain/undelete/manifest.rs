@@ -48,7 +48,12 @@ fn collection_path(object: &ObjectRef, api_version: &str) -> String {
 pub(super) fn has_unfinished_rollout(resource: &str, workload: &Value) -> bool {
     let count = |field: &str| workload["status"][field].as_i64().unwrap_or(0);
     match resource {
-        "deployments.apps" | "statefulsets.apps" => count("updatedReplicas") < count("replicas"),
+        "deployments.apps" => count("updatedReplicas") < count("replicas"),
+        // A terminating pod of a StatefulSet counts as a replica, but not as an updated one.
+        "statefulsets.apps" => {
+            let status = &workload["status"];
+            count("updatedReplicas") < count("replicas") && status["currentRevision"] != status["updateRevision"]
+        }
         "daemonsets.apps" => count("updatedNumberScheduled") < count("currentNumberScheduled"),
         _ => false,
     }
@@ -116,5 +121,20 @@ fn remove_generated_fields_of_kind(object: &mut Value, resource: &str) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn stateful_set_whose_pod_only_terminates_has_no_unfinished_rollout() {
+        for (update_revision, expected) in [("db-1", false), ("db-2", true)] {
+            let set = json!({"status": {"replicas": 1, "currentRevision": "db-1", "updateRevision": update_revision}});
+            assert_eq!(has_unfinished_rollout("statefulsets.apps", &set), expected, "{update_revision}");
+        }
     }
 }
