@@ -103,7 +103,8 @@ fn probable_key(key: &str) -> Option<&'static str> {
     }
     let (domain, name) = key.split_once('/')?;
     let is_ours = domain.contains("barque") || (domain.len() <= 11 && strsim::osa_distance(domain, "barque.io") <= 2);
-    if !is_ours {
+    // Domains such as `volumes.barque` belong to other features.
+    if !is_ours || domain.ends_with(".barque") {
         return None;
     }
     let name = name.to_ascii_lowercase();
@@ -143,6 +144,7 @@ mod tests {
             ("Pod", REPLACES, "web-1"),
             ("Pod", MOVE_TARGET, "a"),
             ("Node", ROLLBACK_ACKNOWLEDGED, "1"),
+            ("Node", "volumes.barque/move-on-drain", "true"),
             ("StatefulSet", "barque.io/failover", "true"),
             ("Pod", "descheduler.alpha.kubernetes.io/evict", "true"),
         ] {
