@@ -76,6 +76,8 @@ class Console:
     def run(self, command: str, on: Machine | None = None) -> str:
         """Runs a command that has to work, and returns its output."""
         result = self.attempt(command, on)
+        if "has no effect" in result.stderr:
+            raise Broken("advice", f"Barque warns of its own advice `{command}`:\n{result.stderr}")
         if result.status != 0:
             raise Broken("advice", f"`{command}` has failed with exit status {result.status}:\n{result.output}")
         return result.output

@@ -26,8 +26,12 @@ from .shop import Shop
 RECOVERY_SECONDS_MAX = 660
 # A release that overlaps another event begins this long after it.
 OVERLAP_SECONDS = 20
-# With guests, the client and the recovery get this many times as long.
-SLOWNESS_OF_GUESTS = 5
+# With guests, the recovery gets this many times as long.
+SLOWNESS_OF_GUESTS = 3
+# Multiplies the client's interval and timeout. The machines share the host's processors, where a rollout can delay an
+# order, which starts four programs, by seconds.
+CLIENT_SLOWNESS = 2.5
+CLIENT_SLOWNESS_WITH_GUESTS = 5
 TARGETS = *STATELESS, f"{ORDERS}/cgi-bin/order"
 
 
@@ -59,7 +63,8 @@ class Year:
         setup.open_shop(self._console, self._fleet, self._shop, store_url, plan.without)
         self._slowness = SLOWNESS_OF_GUESTS if plan.has_guests else 1
         address = self._network.address(setup.SHOP_ADDRESS)
-        self._client = stack.enter_context(requesting(self._network, address, *TARGETS, slowness=self._slowness))
+        client_slowness = CLIENT_SLOWNESS_WITH_GUESTS if plan.has_guests else CLIENT_SLOWNESS
+        self._client = stack.enter_context(requesting(self._network, address, *TARGETS, slowness=client_slowness))
         self._inventory = leaks.Inventory.take(self._fleet)
 
         self.record = Record(Span(time.monotonic()))

@@ -15,7 +15,7 @@ from harness.shop import Client
 from harness.site import on_each
 
 from . import setup
-from .console import Console, documented
+from .console import Console, documented, printed
 from .operator import Operator
 from .plan import Event
 from .premises import Premises
@@ -92,8 +92,9 @@ class Events:
 
     def _upgrade(self) -> None:
         package = self._lab.releases.deb(after(self._fleet.release()))
-        self._console.run(f"barque upgrade apply {Operations(self._fleet).copy(package)}")
+        output = self._console.run(f"barque upgrade apply {Operations(self._fleet).copy(package)}")
         self._console.workstation.install(package)
+        self._console.run(printed(output, "barque upgrade finish"))
         self._premises.package = package
 
     def _upgrade_to_bad_release(self) -> None:
@@ -108,7 +109,10 @@ class Events:
         setup.prepare(self._console, self._fleet, machine)
 
     def _retire_machine(self, episode: Episode) -> None:
-        machine = self._random.choice([worker for worker in self._fleet.workers if worker.name != WORKERS[-1]])
+        old_workers = [worker for worker in self._fleet.workers if worker.name != WORKERS[-1]]
+        machine = self._shop.database_machine(self._fleet)
+        if machine not in old_workers:
+            machine = self._random.choice(old_workers)
         page = "operate/machines.md", "Remove a machine"
         self._console.run(documented(*page, "kubectl annotate node", {"m2": machine.name}))
         plan = self._console.run(documented(*page, "barque drain", {"m2": machine.name}))

@@ -8,6 +8,8 @@ from harness.fleet import Fleet
 from harness.machine import Machine
 
 UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+# The name of a volume, or the uid of a pod. A restored volume's name has a suffix.
+OWNER = rf"pvc-{UID}(?:-[0-9a-z]{{8}})?|{UID}"
 ADDRESS = r"\b\d+\.\d+\.\d+\.\d+\b"
 CONTAINERS = "docker ps --all --format '{{.Names}} {{.Labels}}'"
 # A node keeps its volumes in memory below this directory.
@@ -23,7 +25,8 @@ done"""
 UNCOUNTED = {"Event", "Pod", "PodMetrics", "NodeMetrics"}
 # Objects that histories of releases and Jobs may add.
 HISTORIES = {"ReplicaSet": 8, "Secret": 5, "Job": 3}
-MEMORY_GROWTH_MAX = 2
+# A master fills 64 MiB of RocksDB's write buffers, and keeps recent log entries, the history and the journal.
+MEMORY_GROWTH_MIB_MAX = {"barque-master": 128, "barque-node": 32}
 
 
 @dataclass(frozen=True)
@@ -56,7 +59,7 @@ def _memory_kib(fleet: Fleet) -> dict[str, int]:
 def grown_processes(fleet: Fleet, start: Inventory) -> list[str]:
     grown = []
     for unit, kib in _memory_kib(fleet).items():
-        if kib > MEMORY_GROWTH_MAX * start.memory_kib[unit]:
+        if kib > start.memory_kib[unit] + 1024 * MEMORY_GROWTH_MIB_MAX[unit]:
             grown.append(f"{unit} has {kib // 1024} MiB, and had {start.memory_kib[unit] // 1024} MiB at the start")
     return grown
 
@@ -76,22 +79,22 @@ def find(fleet: Fleet, start: Inventory) -> list[str]:
         if pod["status"]["phase"] != "Running" and not is_of_a_job and not is_evicted:
             leaks.append(f"pod {pod['metadata']['name']} is {pod['status']['phase']}")
 
-    uids = {pod["metadata"]["uid"] for pod in pods}
-    uids |= {volume["metadata"]["name"].removeprefix("pvc-") for volume in fleet.items("pv")}
+    owners = {pod["metadata"]["uid"] for pod in pods}
+    owners |= {volume["metadata"]["name"] for volume in fleet.items("pv")}
     addresses = {pod["status"].get("podIP") for pod in pods}
     addresses |= {service["spec"]["clusterIP"] for service in fleet.items("services -A")}
     releases = set(re.findall(r"shop:(\d+)", fleet.admin.out("barque image list")))
     for machine in fleet.nodes:
-        leaks += [f"{machine.name} has {leak}" for leak in _on_machine(machine, uids, addresses, releases)]
+        leaks += [f"{machine.name} has {leak}" for leak in _on_machine(machine, owners, addresses, releases)]
     return leaks
 
 
-def _on_machine(machine: Machine, uids: set[str], addresses: set[str], releases: set[str]) -> list[str]:
+def _on_machine(machine: Machine, owners: set[str], addresses: set[str], releases: set[str]) -> list[str]:
     leaks = []
     for what, command in ("container", CONTAINERS), ("mount", "findmnt --raw --noheadings --output TARGET"):
         for line in machine.out(command).splitlines():
-            named = set(re.findall(UID, re.sub(CLUSTER_DIRECTORY, "", line)))
-            if named and not named & uids:
+            named = set(re.findall(OWNER, re.sub(CLUSTER_DIRECTORY, "", line)))
+            if named and not named & owners:
                 leaks.append(f"the {what} {line.split()[0]}")
     for release in set(re.findall(r"RELEASE=(\d+)", machine.out(IMAGES))) - releases:
         leaks.append(f"the image of release {release}")

@@ -51,9 +51,9 @@ class Operator:
                 raise Broken("advice", f"The remedy of {finding['code']} has failed: {error}") from error
         self._look_at_failing_orders()
 
-    def take_release_back(self) -> None:
+    def take_release_back(self, why: str = f"barque why -n {NAMESPACE}") -> None:
         """Asks why a release fails. Runs the printed command that takes it back, or else corrects the mistake."""
-        findings = json.loads(self._console.attempt(f"barque why -n {NAMESPACE} -o json").stdout)["findings"]
+        findings = json.loads(self._console.attempt(f"{why} -o json").stdout)["findings"]
         if not findings:
             raise Broken("advice", "A release has failed, and `barque why` finds no cause.")
         for finding in findings:
@@ -81,7 +81,7 @@ class Operator:
             case "node-disk-pressure" if "systemctl restart" in finding["remedy"]:
                 self._console.run(printed(finding["remedy"], "systemctl restart"), on=self._fleet.machine(subject))
             case "workload-rolled-back" | "workload-not-rolled-back":
-                self.take_release_back()
+                self.take_release_back(printed(finding["remedy"], "barque why"))
             case "replicas-share-node":
                 self._console.run(printed(finding["remedy"], "barque rebalance"))
             case "heartbeat-paused":

@@ -24,6 +24,8 @@ MASTER_SETTINGS = "stateMibMax: 256"
 MASTER_SETTINGS_FOR_GUESTS = "timers: {nodeGraceMs: 10000}"
 # Nodes would keep a removed image for ten minutes, which is two months of this year.
 NODE_SETTINGS = "imageCleanup: {minAgeSeconds: 10}"
+# Releases follow each other too quickly for the five minutes of the checklist.
+PROVEN_AFTER = "30s"
 CHECKLIST = "start/production.md"
 RESTORE_CLUSTER = "operate/restore-cluster.md", "Restore the whole cluster"
 
@@ -94,7 +96,8 @@ def open_shop(console: Console, fleet: Fleet, shop: Shop, store_url: str, withou
     console.run(documented("security/users.md", "Add a user", "kubectl label namespace"))
     console.run(documented(CHECKLIST, "Failures and maintenance", "barque rebalance enable"))
     if without != "rollbacks":
-        console.run(documented(CHECKLIST, "Failures and maintenance", "kubectl annotate", {"NAME": NAMESPACE}))
+        values = {"NAME": NAMESPACE, "5m": PROVEN_AFTER}
+        console.run(documented(CHECKLIST, "Failures and maintenance", "kubectl annotate", values))
     if without == "moves":
         console.run(f"kubectl annotate namespace {NAMESPACE} barque.io/eviction=off")
     if without != "notifications":
@@ -109,7 +112,9 @@ def open_shop(console: Console, fleet: Fleet, shop: Shop, store_url: str, withou
     backups = console.run(documented(CHECKLIST, "Data", "barque backup list"))
     assert "live files" not in backups, backups
     console.run(documented(CHECKLIST, "Security", "barque access"))
-    console.attempt(documented(CHECKLIST, "Failures and maintenance", "barque plan --lose-each") + " -o json")
+    losses = console.attempt(documented(CHECKLIST, "Failures and maintenance", "barque plan --lose-each")).stdout
+    # Only a local volume is lost with its machine.
+    assert losses.count("recovers") == len(fleet.nodes) - (0 if shop.is_replicated else 1), losses
     console.run(documented("operate/upgrades.md", "Schedule reboots", "barque reboot schedule"))
     until("a cluster without findings", lambda: workstation.run("barque status --check --workloads"), every=2)
 
