@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +18,11 @@ use network_model::floating::Record;
 use network_model::view::changes::Subset;
 use router::announce::{self, Announcer, State};
 use router::rules::Floating;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::Mode;
+use crate::assignments::{Assignment, Assignments, assignment, load, store};
 use crate::context::Context;
 use crate::former_holders::forward_open_connections;
 
@@ -42,20 +41,7 @@ const FILE: &str = "floating-addresses.json";
 /// Annotations of the Node; `None` for one that must be absent.
 pub type Annotations = BTreeMap<&'static str, Option<String>>;
 
-pub(crate) type Assignments = BTreeMap<IpAddr, Assignment>;
 type States = BTreeMap<IpAddr, State>;
-
-/// What a node keeps of a FloatingAddress.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Assignment {
-    /// The epoch, if this node is the holder.
-    pub term: Option<u64>,
-    /// Whether this node is the holder and no other can take over.
-    pub is_last_resort: bool,
-    /// The machine that has the connections from before the last move. Not saved, so a restart is no new move.
-    #[serde(skip)]
-    pub former_holder: Option<IpAddr>,
-}
 
 /// What the rest of the agent knows of floating addresses.
 #[derive(Default)]
@@ -164,32 +150,6 @@ async fn kind_removed(context: &Context, records: &Reflector<(IpAddr, Assignment
         let is_missing =
             records.last_error().is_some() && context.client.get(&path).await.is_err_and(|error| error.is_not_found());
         misses = if is_missing { misses + 1 } else { 0 };
-    }
-}
-
-fn assignment(record: &Record, node: &str) -> Assignment {
-    let term = (record.status.holder.as_deref() == Some(node)).then_some(record.status.epoch);
-    Assignment {
-        term,
-        is_last_resort: term.is_some() && record.status.reason == floating::NO_ELIGIBLE_NODE,
-        former_holder: term.and(record.status.former_holder_address),
-    }
-}
-
-async fn load(path: PathBuf) -> Assignments {
-    let bytes = blocking(move || std::fs::read(path)).await.unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
-}
-
-/// Publishes and saves assignments that have changed.
-async fn store(assignments: &watch::Sender<Assignments>, path: &Path, current: Assignments) {
-    if *assignments.borrow() == current {
-        return;
-    }
-    let (path, bytes) = (path.to_owned(), serde_json::to_vec(&current).unwrap_or_default());
-    assignments.send_replace(current);
-    if let Err(error) = blocking(move || base::files::replace_file(&path, &bytes)).await {
-        tracing::warn!(error, "failed to save floating addresses; a restart without masters would not restore them");
     }
 }
 
@@ -309,20 +269,6 @@ mod tests {
     use futures::FutureExt;
     use router::announce::Mac;
     use serde_json::json;
-
-    #[test]
-    fn node_announces_only_addresses_assigned_to_it() {
-        for (status, term, is_last_resort) in [
-            (json!({"holder": "a", "epoch": 7}), Some(7), false),
-            (json!({"holder": "a", "epoch": 7, "reason": floating::NO_ELIGIBLE_NODE}), Some(7), true),
-            (json!({"holder": "b", "epoch": 7, "reason": floating::NO_ELIGIBLE_NODE}), None, false),
-            (json!({}), None, false),
-        ] {
-            let record = serde_json::from_value(json!({"spec": {"address": "192.0.2.50"}, "status": status})).unwrap();
-            let expected = Assignment { term, is_last_resort, former_holder: None };
-            assert_eq!(assignment(&record, "a"), expected, "{record:?}");
-        }
-    }
 
     #[test]
     fn node_annotations_list_its_subnets_and_floating_address_conflicts() {

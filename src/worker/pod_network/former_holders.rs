@@ -12,7 +12,7 @@ use router::kernel::FormerHolders;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::announcements::Assignments;
+use crate::assignments::Assignments;
 use crate::context::Context;
 
 /// How long the announcement of an address waits for these rules.
@@ -114,7 +114,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::announcements::Assignment;
+    use crate::assignments::Assignment;
 
     const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 50));
     const FORMER_HOLDER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 11));

@@ -12,6 +12,7 @@
 
 mod addresses;
 mod announcements;
+mod assignments;
 mod check;
 mod collisions;
 mod context;
