@@ -95,6 +95,17 @@ fn cancelled_backup_adds_nothing_and_waits_for_its_next_time_or_a_request() {
 }
 
 #[test]
+fn failures_never_delay_a_backup_beyond_its_next_scheduled_time() {
+    let every_five_minutes = Some("*/5 * * * *");
+    let mut record = record("1");
+    for minute in (10..120).step_by(5) {
+        assert_eq!(decide(&mut record, every_five_minutes, minute), Some(Task::Backup), "at minute {minute}");
+        record.finish(Err("the store is unreachable".to_owned().into()), at(minute));
+    }
+    assert_eq!(decide(&mut record, every_five_minutes, 119), None);
+}
+
+#[test]
 fn claim_whose_backups_all_fail_is_pruned_daily() {
     let mut record = record("1");
     let mut prunes = 0;

@@ -14,7 +14,7 @@
 //! Three things override the regular time. Take a claim that is backed up every hour:
 //!
 //! - An administrator requests a backup at 9:20. It is due at once.
-//! - The backup fails. It is retried after 10 seconds, then after 20, 40 and so on.
+//! - The backup fails. It is retried after 10 seconds, then after 20, 40 and so on, but by 10:00 at the latest.
 //! - The administrator cancels it at 9:30. Nothing restarts it before the next regular time, 10:00.
 //!
 //! A recorded time that [is ahead](is_ahead) is more than ten minutes in the future, and so is from a wrong clock. It
@@ -74,7 +74,10 @@ pub(super) fn next_attempt(record: &mut Record, task: Task, situation: &Situatio
     };
     let due = match record.failures.get(&task) {
         None => regular_time?,
-        Some(failure) if regular_time.is_some() => retry_due(task, failure, now),
+        Some(failure) if regular_time.is_some() => {
+            let retry = retry_due(task, failure, now);
+            next_scheduled(task, situation, failure.time).map_or(retry, |scheduled| scheduled.min(retry))
+        }
         // The task runs only on request, and the requested run has failed.
         Some(_) => expire_failure(record, task, now)?,
     };
@@ -182,6 +185,14 @@ fn retry_due(task: Task, failure: &Failure, now: Timestamp) -> Timestamp {
     // Ten doublings already exceed `seconds_max`, and many more would overflow.
     let seconds = RETRY_BASE_SECONDS << failure.count.min(10);
     due_after(failure.time, SignedDuration::from_secs(seconds.min(seconds_max)), now)
+}
+
+/// The first time after `time` in the task's cron schedule. Only backups have one.
+fn next_scheduled(task: Task, situation: &Situation<'_>, time: Timestamp) -> Option<Timestamp> {
+    match (task, &situation.timetable) {
+        (Task::Backup, Timetable::From(_, schedule)) => schedule.next(time, &TimeZone::UTC),
+        _ => None,
+    }
 }
 
 /// Returns `due`, unless the task was cancelled: it then waits at least for its next regular time.
