@@ -31,15 +31,25 @@ pub(crate) async fn forward_open_connections(
     let mut rules = FormerHolders::new(&context.cluster, &context.node);
     let mut moves = Moves::default();
     let mut applied = BTreeMap::new();
+    let mut may_have_leftovers = true;
     loop {
         let assignments = assigned.borrow_and_update().clone();
+        let publish = || prepared.send_if_modified(|known| std::mem::replace(known, assignments.clone()) != *known);
         moves.follow(&assignments, Instant::now());
         let wanted = moves.former_holders();
         if wanted != applied {
-            apply(&mut rules, &wanted).await;
-            applied = wanted;
+            let mut applying = std::pin::pin!(apply(&mut rules, &wanted));
+            if tokio::time::timeout(RULES_DEADLINE, &mut applying).await.is_err() {
+                publish();
+                applying.await;
+            }
         }
-        prepared.send_if_modified(|known| std::mem::replace(known, assignments) != *known);
+        applied = wanted;
+        publish();
+        if may_have_leftovers && !assignments.is_empty() {
+            rules.remove_leftovers().await;
+            may_have_leftovers = false;
+        }
         tokio::select! {
             _ = assigned.changed() => {}
             silent = silent_machines(applied.values().copied().collect()), if !applied.is_empty() => {
@@ -50,15 +60,12 @@ pub(crate) async fn forward_open_connections(
 }
 
 async fn apply(rules: &mut FormerHolders, former_holders: &BTreeMap<IpAddr, IpAddr>) {
-    let error = match tokio::time::timeout(RULES_DEADLINE, rules.set(former_holders)).await {
-        Ok(Ok(())) => return tracing::debug!(?former_holders, "passing open connections on to former holders"),
-        Ok(Err(error)) => error.to_string(),
-        Err(elapsed) => elapsed.to_string(),
-    };
-    tracing::warn!(
-        error,
-        "failed to keep the open connections of floating addresses; that needs the kernel module nft_dup_ipv4 or nft_dup_ipv6"
-    );
+    if let Err(error) = rules.set(former_holders).await {
+        tracing::warn!(
+            %error,
+            "failed to keep the open connections of floating addresses; check the kernel modules nft_dup_ipv4 and nft_dup_ipv6"
+        );
+    }
 }
 
 /// Probes machines after a pause, and returns those whose kernels do not answer.

@@ -55,21 +55,31 @@ impl FormerHolders {
         Ok(())
     }
 
+    /// Removes the tables that a killed agent may have left.
+    pub async fn remove_leftovers(&self) {
+        for family in [IPV4, IPV6].into_iter().filter(|family| !self.installed.contains(family)) {
+            // A kernel without IPv6 does not know such tables.
+            if let Err(error) = nft(None, &tables::removal(family, &self.table)).await {
+                tracing::debug!(%error, family, "failed to remove the table of former holders");
+            }
+        }
+    }
+
     /// Commands that create the table of a family, in place of one that a killed agent has left.
     fn table_with(&self, family: &str, elements: &str) -> String {
         let (kind, hop_limit) = if family == IPV4 { ("ipv4_addr", "ip ttl") } else { ("ipv6_addr", "ip6 hoplimit") };
         let (table, seconds) = (&self.table, Self::LIFETIME.as_secs());
-        // The hook is between connection tracking and DNAT. Connection tracking takes a stray ACK for a new connection,
-        // and a stray FIN or RST for invalid. `dup` lowers the hop limit, but does not check it.
+        // `dup` lowers the hop limit, but does not check it.
+        let pass_on = format!("{hop_limit} > 1 dup to {family} daddr map @former drop");
+        // Connection tracking takes a stray ACK for a new connection, and a stray FIN or RST for invalid.
+        let unknown = "ct state new tcp flags & syn == 0 goto pass-on; \
+                       ct state invalid tcp flags & (fin | rst) != 0 goto pass-on";
+        // The priority is after connection tracking, and before DNAT.
         format!(
             "{removal}table {family} {table} {{
                 map former {{ type {kind} : {kind}; timeout {seconds}s; elements = {{ {elements} }} }}
-                chain pass-on {{ {hop_limit} > 1 dup to {family} daddr map @former drop; }}
-                chain unknown-in {{
-                    type filter hook prerouting priority -120;
-                    ct state new tcp flags & syn == 0 goto pass-on;
-                    ct state invalid tcp flags & (fin | rst) != 0 goto pass-on;
-                }}
+                chain pass-on {{ {pass_on}; }}
+                chain unknown-in {{ type filter hook prerouting priority -120; {unknown}; }}
             }}\n",
             removal = tables::removal(family, table),
         )

@@ -421,7 +421,7 @@ impl Router {
         if let Err(error) = nft(None, &removal(IPV6)).await {
             tracing::debug!(%error, "failed to remove the IPv6 tables");
         }
-        // The last of the rules, because `has_rules` looks for them.
+        // The last of the rules, because `has_rules` looks for the node's IPv4 table.
         match nft(None, &removal(IPV4)).await {
             Err(Error::Missing { .. }) => {}
             other => other?,

@@ -275,9 +275,17 @@ fn planned_move(lan: &Place, a: &Node<'_>, b: &Node<'_>) {
         assert_eq!(server.read(&mut [0]).unwrap(), 0, "the end of the connection has not arrived");
     }
 
+    let has_tables = || {
+        let tables = b.machine.run(order("nft", &["list", "tables"], None, "")).unwrap();
+        String::from_utf8_lossy(&tables).contains("former")
+    };
+    b.machine.run(former_holders.remove_leftovers());
+    assert!(has_tables(), "the agent has removed its own tables");
+    b.machine.run(FormerHolders::new("cluster", NODES[1]).remove_leftovers());
+    assert!(!has_tables(), "the next agent has kept the tables");
+    b.machine.run(former_holders.set(&moved)).unwrap();
     b.machine.run(former_holders.set(&BTreeMap::new())).unwrap();
-    let tables = b.machine.run(order("nft", &["list", "tables"], None, "")).unwrap();
-    assert!(!String::from_utf8_lossy(&tables).contains("former"));
+    assert!(!has_tables());
     for (mut client, _server) in long {
         client.write_all(b"hello").unwrap();
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
