@@ -23,7 +23,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=Path, help="a development build of barque")
     parser.add_argument("--seed", type=int, default=0, help="draws the order of the events, and their victims")
-    parser.add_argument("--short", action="store_true", help="only a few events, in ten minutes")
+    parser.add_argument("--short", action="store_true", help="only a few events")
     parser.add_argument("--guests", action="store_true", help="a few events, with a replicated volume in two guests")
     events = [event.value for event in plan.Event]
     parser.add_argument("--only", action="append", choices=events, metavar="EVENT", help="these events, in order")

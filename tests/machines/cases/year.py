@@ -29,8 +29,8 @@ def test_a_short_year_keeps_every_rule(lab: Lab) -> None:
     assert not live_through(lab, plan.SHORT_YEAR)
 
 
-def test_without_moves_reboots_fail_requests_to_the_single_replica(lab: Lab) -> None:
-    violations = live_through(lab, [Step(Event.REBOOTS)], without="moves")
+def test_without_moves_a_reboot_fails_requests_to_the_single_replica(lab: Lab) -> None:
+    violations = live_through(lab, [Step(Event.REBOOT)], without="moves")
     assert any(violation.rule == "planned" and "to web" in violation.text for violation in violations), violations
 
 

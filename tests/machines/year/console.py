@@ -14,7 +14,8 @@ from harness.process import Result
 
 from .record import Broken, Episode
 
-COMMAND_SECONDS_MAX = 1200
+# Enough for a round of reboots with emulated machines.
+COMMAND_SECONDS_MAX = 3600
 
 
 def commands_in(text: str) -> list[str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from harness import s3
 from harness.fleet import WORKSTATION
 from harness.lab import Lab
+from harness.manifests import Object
 from harness.process import Failure, until
 from harness.shop import requesting
 from harness.webhook import Webhook
@@ -94,9 +95,10 @@ class Year:
                 self._live_through(episode, step.has_release)
                 print(self._summary(episode), file=sys.stderr, flush=True)
             if absence_of_store and index == last_step_without_store:
-                s3.set_reachable(self._network, True)
+                self._premises.set_store_reachable(True)
                 self._tolerated_codes -= rules.TRUE_CODES[Event.STORE_AWAY]
-                self._await_health(absence_of_store)
+                with self._console.during(absence_of_store):
+                    self._await_health(absence_of_store)
         self._look_for_leaks()
         # An order that ends later could be missing from the list.
         self.record.span.end = time.monotonic()
@@ -106,9 +108,12 @@ class Year:
         record = self.record
         record.span.end = min(record.span.end, time.monotonic())
         record.requests = [request for request in self._client.requests() if record.span.contains(request.ended)]
-        record.notifications = self._webhook.findings()
-        record.heartbeats = self._webhook.heartbeats()
+        self._read_webhook()
         return record
+
+    def _read_webhook(self) -> None:
+        self.record.notifications = self._webhook.findings()
+        self.record.heartbeats = self._webhook.heartbeats()
 
     def _begin(self, event: Event) -> Episode:
         self._console.note(f"=== {event.title}")
@@ -123,7 +128,7 @@ class Year:
             # A failed upgrade is reported until the next operation, or for twelve hours.
             if episode.event is Event.BAD_UPGRADE:
                 self._tolerated_codes.add("upgrade-returned")
-            elif episode.event in (Event.REBOOTS, Event.UPGRADE):
+            elif episode.event in (Event.REBOOT, Event.REBOOTS, Event.UPGRADE):
                 self._tolerated_codes.discard("upgrade-returned")
             self._await_health(episode, release)
             if release:
@@ -136,6 +141,13 @@ class Year:
             self._events.cause(episode)
         episode.span.end = time.monotonic()
 
+    def _notifications_for(self, episode: Episode) -> list[Object]:
+        """The notifications without those of the events that overlap this one."""
+        notifications = self.record.notifications
+        if episode.event is Event.STORE_AWAY:
+            return [it for it in notifications if it["code"] in rules.TRUE_CODES[Event.STORE_AWAY]]
+        return [it for it in notifications if it["code"] not in self._tolerated_codes]
+
     def _await_health(self, episode: Episode, release: Future[None] | None = None) -> None:
         """The operator takes no part unless something calls for one."""
         reason = ""
@@ -144,10 +156,12 @@ class Year:
             nonlocal reason
             self._premises.make_due_repairs()
             if not reason:
-                notifications = [it for it in self._webhook.findings() if it["code"] not in self._tolerated_codes]
-                signs = notifications, self._webhook.heartbeats(), self._client.requests()
+                self._read_webhook()
+                signs = self._notifications_for(episode), self.record.heartbeats, self._client.requests()
                 if reason := pager.reason(episode.span.start, time.monotonic(), *signs):
                     self._console.note(f"The operator is called by {reason}")
+                elif rules.missing_notifications(self.record):
+                    raise Broken("healthy", f"After the event {episode.event.title}, nobody is called.")
             if reason:
                 self._operator.respond()
             faults = self._premises.faults()

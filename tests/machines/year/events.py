@@ -4,7 +4,7 @@ import random
 import time
 from collections.abc import Callable
 
-from harness import firmware, s3
+from harness import firmware
 from harness.fleet import WORKERS, Fleet
 from harness.lab import Lab
 from harness.machine import Machine
@@ -58,7 +58,8 @@ class Events:
         actions: dict[Event, Callable[[], object]] = {
             Event.REHEARSAL: lambda: setup.rehearse_restore(self._console, self._premises, self._fleet),
             Event.RELEASE: self._shop.release,
-            Event.REBOOTS: lambda: self._reboot_all(episode),
+            Event.REBOOT: lambda: self._reboot(episode, self._shop.machine_of(self._fleet, "web")),
+            Event.REBOOTS: lambda: self._reboot(episode),
             Event.UPGRADE: self._upgrade,
             Event.NEW_MACHINE: self._add_machine,
             Event.RETIREMENT: lambda: self._retire_machine(episode),
@@ -78,17 +79,22 @@ class Events:
             Event.FULL_DISK: lambda: self._fill_disk(episode),
             Event.DEAD_DISK: lambda: self._kill_disk(episode),
             Event.PARTITION: lambda: self._partition(episode),
-            Event.STORE_AWAY: lambda: s3.set_reachable(self._lab.site.network, False),
+            Event.STORE_AWAY: lambda: self._premises.set_store_reachable(False),
             Event.LOST_SITE: self._lose_site,
         }
         actions[episode.event]()
 
-    def _reboot_all(self, episode: Episode) -> None:
-        preview = self._console.attempt(documented(UPGRADES, "Reboot machines", "barque reboot --all --dry-run"))
-        episode.announced_outages = preview.output.count(DATABASE)
+    def _reboot(self, episode: Episode, only: Machine | None = None) -> None:
+        machines = [only] if only else self._fleet.nodes
+        selection = only.name if only else "--all"
+        dry_run = documented(UPGRADES, "Reboot machines", "barque reboot --all --dry-run", {"--all": selection})
+        preview = self._console.attempt(dry_run)
+        if DATABASE in preview.output:
+            # A replicated database may move to the guest that reboots next.
+            episode.announced_outages = 2 if self._shop.is_replicated else 1
         with firmware.watching(self._fleet.nodes) as power:
-            self._console.run("barque reboot --all --allow-downtime")
-        assert sorted(power.rebooted()) == sorted(machine.name for machine in self._fleet.nodes), power.rebooted()
+            self._console.run(f"barque reboot {selection} --allow-downtime")
+        assert sorted(power.rebooted()) == sorted(machine.name for machine in machines), power.rebooted()
 
     def _upgrade(self) -> None:
         package = self._lab.releases.deb(after(self._fleet.release()))
@@ -110,7 +116,7 @@ class Events:
 
     def _retire_machine(self, episode: Episode) -> None:
         old_workers = [worker for worker in self._fleet.workers if worker.name != WORKERS[-1]]
-        machine = self._shop.database_machine(self._fleet)
+        machine = self._shop.machine_of(self._fleet, "db")
         if machine not in old_workers:
             machine = self._random.choice(old_workers)
         page = "operate/machines.md", "Remove a machine"
@@ -119,7 +125,7 @@ class Events:
         episode.announced_outages = int(DATABASE in plan)
 
         def has_no_volume() -> bool:
-            return self._shop.database_machine(self._fleet) is not machine
+            return self._shop.machine_of(self._fleet, "db") is not machine
 
         until("the database to move", has_no_volume)
         self._console.run(documented(*page, "barque leave"), on=machine)
@@ -176,7 +182,7 @@ class Events:
         self._console.note(f"It hits {' and '.join(episode.victims)}")
 
     def _lose_machine(self, episode: Episode) -> None:
-        machine = self._shop.database_machine(self._fleet)
+        machine = self._shop.machine_of(self._fleet, "db")
         self._strike(episode, machine)
         self._premises.destroy([machine])
 
@@ -186,14 +192,14 @@ class Events:
         self._premises.fill_disk(machine)
 
     def _kill_disk(self, episode: Episode) -> None:
-        machine = self._shop.database_machine(self._fleet)
+        machine = self._shop.machine_of(self._fleet, "db")
         self._strike(episode, machine)
         self._premises.kill_disk(machine)
 
     def _kill_machine(self, episode: Episode) -> None:
         machine = self._random.choice(self._fleet.nodes)
         if self._shop.is_replicated:
-            machine = self._shop.database_machine(self._fleet)
+            machine = self._shop.machine_of(self._fleet, "db")
         self._strike(episode, machine)
         machine.power_cut()
         self._premises.repair_after(DEAD_MACHINE_SECONDS, f"{machine.name} is dead", machine.power_on)

@@ -13,7 +13,7 @@ from harness.manifests import Object
 from harness.process import Cancelled, Failure
 from harness.shop import Client
 
-from .record import Observation, Record
+from .record import Observation, Record, Violation
 from .shop import DATABASE_TAINT
 
 OBSERVATION_SECONDS = 5
@@ -43,10 +43,13 @@ def observing(workstation: Machine, record: Record) -> Iterator[None]:
         while not ended.wait(OBSERVATION_SECONDS):
             try:
                 found = findings(workstation)
-            except Failure:
-                continue
             except Cancelled:
                 return
+            # The command has findings even if no master answers.
+            except (Failure, ValueError, KeyError) as error:
+                moment = record.describe(time.monotonic())
+                record.violations.append(Violation("notified", f"No findings could be read at {moment}: {error}"))
+                continue
             record.observations.append(Observation(time.monotonic(), found))
 
     thread = threading.Thread(target=observe)

@@ -98,6 +98,8 @@ def _on_machine(machine: Machine, owners: set[str], addresses: set[str], release
                 leaks.append(f"the {what} {line.split()[0]}")
     for release in set(re.findall(r"RELEASE=(\d+)", machine.out(IMAGES))) - releases:
         leaks.append(f"the image of release {release}")
+    if "-former" in machine.out("nft list tables"):
+        leaks.append("rules for the former holder of a floating address")
     for address in set(re.findall(ADDRESS, machine.out(RULES))) - addresses:
         # A node has the first and the last addresses of its pod range.
         if address.startswith("10.") and not address.endswith((".0", ".1", ".254", ".255")):

@@ -84,6 +84,9 @@ class Operator:
                 self.take_release_back(printed(finding["remedy"], "barque why"))
             case "replicas-share-node":
                 self._console.run(printed(finding["remedy"], "barque rebalance"))
+            case "store-backup-failed" if self._premises.is_store_reachable and not self._premises.faults():
+                self._console.run(printed(finding["remedy"], "barque backup list"))
+                self._back_up()
             case "heartbeat-paused":
                 setup.enable_notifications(self._console)
             case _:
@@ -113,6 +116,11 @@ class Operator:
         if "--again" in self._console.attempt(f"{restore} --dry-run").output:
             restore += " --again"
         self._restore(restore)
+        # The newest backup may lack the table, and the next restore would take it.
+        self._back_up()
+
+    def _back_up(self) -> None:
+        self._console.run(documented("operate/backups.md", "Verify the backups", "barque backup now"))
 
     def _replace(self, machine: Machine) -> None:
         name = {"m3": machine.name}

@@ -15,6 +15,7 @@ class Event(Enum):
 
     REHEARSAL = "rehearsal"
     RELEASE = "release"
+    REBOOT = "reboot"
     REBOOTS = "reboots"
     UPGRADE = "upgrade"
     NEW_MACHINE = "new-machine"
@@ -52,6 +53,7 @@ class Event(Enum):
 PLANNED = (
     Event.REHEARSAL,
     Event.RELEASE,
+    Event.REBOOT,
     Event.REBOOTS,
     Event.UPGRADE,
     Event.NEW_MACHINE,
@@ -61,8 +63,8 @@ PLANNED = (
 )
 BAD_RELEASES = Event.CRASHING_RELEASE, Event.UNREADY_RELEASE, Event.MISSING_IMAGE, Event.MISSING_SECRET
 MISTAKES = *BAD_RELEASES, Event.BAD_UPGRADE, Event.RUNAWAY, Event.DELETED_NAMESPACE, Event.DROPPED_TABLE
-# Every other event occurs once in a year. Only guests have disks that can die.
-REPEATS = {Event.RELEASE: 24, Event.REBOOTS: 4, Event.DEAD_MACHINE: 2, Event.DEAD_DISK: 0}
+# Every other event occurs once in a whole year. A single reboot and a dead disk are for the shorter ones.
+REPEATS = {Event.RELEASE: 24, Event.REBOOTS: 4, Event.DEAD_MACHINE: 2, Event.REBOOT: 0, Event.DEAD_DISK: 0}
 # One event of each of these kinds has a release at the same time.
 MEETS_A_RELEASE = Event.REBOOTS, Event.UPGRADE, Event.DEAD_MACHINE, Event.PARTITION
 NEEDS_THE_STORE = Event.DROPPED_TABLE, Event.LOST_MACHINE, Event.LOST_SITE
@@ -77,7 +79,7 @@ class Step:
 
 SHORT_YEAR = [
     Step(Event.RELEASE),
-    Step(Event.REBOOTS),
+    Step(Event.REBOOT),
     Step(Event.CRASHING_RELEASE),
     Step(Event.FULL_DISK),
     Step(Event.LOST_MACHINE),

@@ -5,8 +5,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import s3
 from harness.guest import Guest
 from harness.machine import Machine
+from harness.process import until
 from harness.replicas import VOLUMES
 from harness.site import Site, on_each
 
@@ -53,6 +55,7 @@ class Premises:
         self.destroyed: set[str] = set()
         self.full_disks: set[str] = set()
         self.dead_disks: set[str] = set()
+        self.is_store_reachable = True
         self._repairs: list[Repair] = []
 
     def deliver(self, *names: str) -> list[Machine]:
@@ -83,8 +86,13 @@ class Premises:
         self.dead_disks.add(machine.name)
 
     def replace_disk(self, machine: Machine) -> None:
+        until("DRBD to release the disk", lambda: not machine.succeeds("grep cs: /proc/drbd"), every=2)
         machine.run(REPLACE_DISK, timeout=600)
         self.dead_disks.remove(machine.name)
+
+    def set_store_reachable(self, is_reachable: bool) -> None:
+        s3.set_reachable(self.site.network, is_reachable)
+        self.is_store_reachable = is_reachable
 
     def repair_after(self, seconds: float, what: str, action: Callable[[], object]) -> None:
         """Schedules the end of a fault that somebody other than the operator repairs."""

@@ -47,6 +47,7 @@ HARMLESS = Event.UNREADY_RELEASE, Event.MISSING_IMAGE, Event.MISSING_SECRET, Eve
 TRUE_CODES: dict[Event, set[str]] = {
     **{event: {"workload-rolled-back"} for event in BAD_RELEASES},
     Event.CRASHING_RELEASE: {"workload-rolled-back", "workload-down"},
+    **{event: {"workload-down"} for event in (Event.REBOOT, Event.REBOOTS, Event.RETIREMENT, Event.DROPPED_TABLE)},
     Event.BAD_UPGRADE: {"upgrade-returned"},
     Event.DEAD_MACHINE: MACHINE_IS_AWAY,
     Event.LOST_MACHINE: MACHINE_IS_AWAY,
@@ -61,7 +62,7 @@ TRUE_CODES: dict[Event, set[str]] = {
 
 
 def judge(record: Record) -> list[Violation]:
-    checks = _failed_planned_requests, _lost_orders, _missing_notifications, _false_notifications, _long_outage
+    checks = _failed_planned_requests, _lost_orders, missing_notifications, _false_notifications, _long_outage
     return [violation for check in checks for violation in check(record)] + record.violations
 
 
@@ -165,7 +166,7 @@ def _misses_a_heartbeat(record: Record, span: Span) -> bool:
     return any(later - earlier > 1.5 * HEARTBEAT_SECONDS for earlier, later in pairwise(times))
 
 
-def _missing_notifications(record: Record) -> list[Violation]:
+def missing_notifications(record: Record) -> list[Violation]:
     violations = []
     for code, subject, span in _critical_findings(record):
         due = span.start + NOTIFIED_AFTER_SECONDS

@@ -112,9 +112,14 @@ def open_shop(console: Console, fleet: Fleet, shop: Shop, store_url: str, withou
     backups = console.run(documented(CHECKLIST, "Data", "barque backup list"))
     assert "live files" not in backups, backups
     console.run(documented(CHECKLIST, "Security", "barque access"))
-    losses = console.attempt(documented(CHECKLIST, "Failures and maintenance", "barque plan --lose-each")).stdout
-    # Only a local volume is lost with its machine.
-    assert losses.count("recovers") == len(fleet.nodes) - (0 if shop.is_replicated else 1), losses
+
+    def loses_only_a_local_volume() -> bool:
+        losses = console.attempt(documented(CHECKLIST, "Failures and maintenance", "barque plan --lose-each")).stdout
+        assert losses.count("recovers") == len(fleet.nodes) - (0 if shop.is_replicated else 1), losses
+        return True
+
+    # A replicated volume has to be synchronized first.
+    until("the shop to survive the loss of each machine", loses_only_a_local_volume, timeout=600, every=10)
     console.run(documented("operate/upgrades.md", "Schedule reboots", "barque reboot schedule"))
     until("a cluster without findings", lambda: workstation.run("barque status --check --workloads"), every=2)
 

@@ -74,10 +74,11 @@ class Shop:
         return set(map(int, self._workstation.out(f"{PSQL} 'SELECT number FROM orders'").split()))
 
     @staticmethod
-    def database_machine(fleet: Fleet) -> Machine:
-        (pod,) = fleet.ready_pods("db", 1)
+    def machine_of(fleet: Fleet, app: str) -> Machine:
+        """The machine that runs `web` or `db`."""
+        (pod,) = fleet.ready_pods(app, 1)
         return fleet.machine(pod["spec"]["nodeName"])
 
     def _good_upgrade(self) -> str:
         # Helm also waits for the database, whose machine may be away.
-        return f"{UPGRADE} --set image={self.good_image} --timeout 6m"
+        return f"{UPGRADE} --set image={self.good_image} --timeout 15m"
