@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 pub(crate) type Assignments = BTreeMap<IpAddr, Assignment>;
 
-/// What a node keeps of a FloatingAddress.
+/// The part of a FloatingAddress that concerns this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assignment {
     /// The epoch, if this node is the holder.
@@ -24,7 +24,7 @@ pub(crate) struct Assignment {
     pub former_holder: Option<IpAddr>,
 }
 
-/// What a record means for the node of this name.
+/// Reads the assignment of the node with this name from a record.
 pub(crate) fn assignment(record: &Record, node: &str) -> Assignment {
     let term = (record.status.holder.as_deref() == Some(node)).then_some(record.status.epoch);
     Assignment {
@@ -45,7 +45,8 @@ pub(crate) async fn store(assignments: &watch::Sender<Assignments>, path: &Path,
     if *assignments.borrow() == current {
         return;
     }
-    let (path, bytes) = (path.to_owned(), serde_json::to_vec(&current).unwrap_or_default());
+    let path = path.to_owned();
+    let bytes = serde_json::to_vec(&current).unwrap_or_default();
     assignments.send_replace(current);
     if let Err(error) = blocking(move || base::files::replace_file(&path, &bytes)).await {
         tracing::warn!(error, "failed to save floating addresses; a restart without masters would not restore them");

@@ -126,9 +126,7 @@ class Operator:
         name = {"m3": machine.name}
         heading = "Restore the claims of a lost node"
         self._restore(documented(RESTORE, heading, "barque restore node/", name))
-        for volume in self._fleet.items("pv"):
-            if volume["status"]["phase"] == "Released":
-                self._console.run(f"kubectl delete pv {volume['metadata']['name']} --wait=false")
+        self._delete_retained_volumes()
 
         self._premises.deliver(machine.name)
         if machine in self._fleet.masters:
@@ -140,6 +138,12 @@ class Operator:
             self._fleet.nodes.remove(machine)
             setup.add_nodes(self._console, self._fleet, [machine])
         setup.prepare(self._console, self._fleet, machine)
+
+    def _delete_retained_volumes(self) -> None:
+        """The restore of a lost node keeps its volumes, in case the disk comes back."""
+        for volume in self._fleet.items("pv"):
+            if volume["status"]["phase"] == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain":
+                self._console.run(f"kubectl delete pv {volume['metadata']['name']} --wait=false")
 
     def _is_site_lost(self) -> bool:
         return all(machine.name in self._premises.destroyed for machine in self._fleet.nodes)
@@ -160,6 +164,8 @@ class Operator:
                 console.run(command, on=first)
         console.run(documented("security/users.md", "On other computers", "barque kubeconfig --update"))
 
+        # What was deleted after the backup is back.
+        self._delete_retained_volumes()
         users = console.run(documented(*RESTORE_CLUSTER, "barque access"))
         for user in self.former_colleagues:
             if re.search(rf"(?m)^{user} ", users):

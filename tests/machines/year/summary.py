@@ -57,7 +57,8 @@ def report(record: Record, violations: list[Violation]) -> Object:
         "failures": failures,
         "notifications": [
             {"at": notification["received"] - start, "event": notification["event"], "text": notification["message"]}
-            for notification in record.notifications
+            # One message can report an end and a new finding. The new one is drawn on top.
+            for notification in sorted(record.notifications, key=lambda it: it["event"] == "new")
         ],
         "rules": [
             {"title": title, "violations": [violation.text for violation in violations if violation.rule == rule]}
