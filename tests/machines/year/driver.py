@@ -43,8 +43,10 @@ def run(lab: Lab, plan: Plan, log: Path) -> Record:
         try:
             year.live_through(plan.steps)
         except Broken as broken:
+            print("stopped", file=sys.stderr)
             year.record.violations.append(broken.violation)
         except (Failure, AssertionError) as error:
+            print("stopped", file=sys.stderr)
             year.record.violations.append(Violation("healthy", f"The year cannot continue: {error}"))
         return year.close()
 
