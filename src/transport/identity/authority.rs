@@ -493,7 +493,7 @@ fn sign(
 }
 
 /// Sets the dates and a serial number, which must differ between certificates of one key.
-fn set_life(params: &mut CertificateParams, now: Timestamp, life: Duration) {
+pub(crate) fn set_life(params: &mut CertificateParams, now: Timestamp, life: Duration) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let now = u64::try_from(now.as_second()).unwrap_or(0).min(SECOND_MAX);
     params.not_before = epoch + Duration::from_secs(now.saturating_sub(BACKDATING.as_secs()));

@@ -26,6 +26,7 @@ pub mod node_labels;
 pub mod reload;
 mod revocable;
 pub mod sealing;
+pub mod self_signed;
 pub mod service_account;
 pub mod signers;
 pub mod signing;

@@ -158,6 +158,7 @@ fn traefik_is_enabled_serves_ingresses_and_gateways_and_is_removed() {
     a_failed_pull_names_the_remedy(&edge);
     ingresses_are_served_beside_another_default_class(&edge);
     https_is_served_while_challenges_stay_on_http(&edge);
+    all_nodes_keep_one_default_certificate(&edge);
     edge.kubectl("delete ingressclass other");
     gateways_are_served_once_their_definitions_exist(&edge);
     a_floating_address_keeps_the_client_address(&edge);
@@ -257,6 +258,21 @@ fn https_is_served_while_challenges_stay_on_http(edge: &Edge) {
     assert_eq!(body, b"page\n");
 }
 
+/// A certificate that differs from the Secret's would be one that Traefik generates at each change.
+fn all_nodes_keep_one_default_certificate(edge: &Edge) {
+    let secret = "get secret barque-ingress-certificate -o";
+    let template = r#"go-template={{index .data "tls.crt" | base64decode}}"#;
+    let arguments: Vec<&str> = ["-n", "kube-system"].into_iter().chain(secret.split(' ')).chain([template]).collect();
+    let stored = edge.run_kubectl(&arguments).expect("the Secret");
+    assert!(stored.contains("BEGIN CERTIFICATE"), "{stored}");
+    for node in nodes() {
+        let mut curl = edge.machines.tool(Path::new("curl"));
+        curl.args(["-sSk", "--noproxy", "*", "--max-time", "10", "-w", "%{certs}", &format!("https://{node}/")]);
+        let output = curl.output().expect("curl");
+        assert!(String::from_utf8_lossy(&output.stdout).contains(stored.trim()), "{node}: {output:?}");
+    }
+}
+
 /// A definition of Gateway API without a schema.
 fn definition(kind: &str, plural: &str, version: &str) -> Value {
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
@@ -351,7 +367,7 @@ fn the_startup_probe_needs_loaded_routes(edge: &Edge) {
 
 fn disable_removes_only_its_own_objects(edge: &Edge) {
     assert!(edge.barque("disable").1.starts_with("Removed"));
-    let kinds = "daemonsets,deployments,services,serviceaccounts,clusterroles,clusterrolebindings,ingresses,\
+    let kinds = "daemonsets,deployments,services,secrets,serviceaccounts,clusterroles,clusterrolebindings,ingresses,\
                  ingressclasses,gatewayclasses,gateways,httproutes";
     let names = edge.kubectl(&format!("get {kinds} -A -o name"));
     assert!(!names.contains("barque-ingress") && !names.contains("traefik"), "{names}");

@@ -93,7 +93,8 @@ pub enum IngressCommand {
     /// `/metrics` on port 9000. The Service of that name is a LoadBalancer with `externalTrafficPolicy: Local`, which
     /// keeps the client's address. A ServiceAccount, a ClusterRole and a ClusterRoleBinding of that name give Traefik
     /// its permissions. The Deployment `barque-ingress-status` writes the addresses into Ingresses, and serves no
-    /// traffic. The IngressClass and the GatewayClass are called `traefik`.
+    /// traffic. The Secret `barque-ingress-certificate` has the self-signed certificate for hosts without one. The
+    /// IngressClass and the GatewayClass are called `traefik`.
     ///
     /// New pods become ready only with the Ingress, Gateway and HTTPRoute `barque-ingress-probe`, so do not delete
     /// those. For the same reason, repeat this command if you remove Gateway API's definitions.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use views::View;
 
-use super::manifests::{self, GATEWAY_GROUP, Manifest, NAME, NAMESPACE, STATUS_WRITER};
+use super::manifests::{self, DEFAULT_CERTIFICATE, GATEWAY_GROUP, Manifest, NAME, NAMESPACE, STATUS_WRITER};
 use super::report::{self, Observed};
 use super::settings::{self, GATEWAY_RESOURCES, GatewayDefinitions};
 use crate::Error;
@@ -107,7 +107,13 @@ pub async fn unreachable_nodes(client: &Client) -> Result<Vec<String>, Error> {
 pub async fn missing(client: &Client, proxies: &DaemonSet) -> Result<Vec<String>, Error> {
     let mut missing = Vec::new();
     for manifest in manifests::possible() {
-        let is_needed = report::serves_gateways(proxies) || !manifest.path.contains(GATEWAY_GROUP);
+        let is_needed = if manifest.path.contains(GATEWAY_GROUP) {
+            report::serves_gateways(proxies)
+        } else if manifest.path.ends_with(DEFAULT_CERTIFICATE) {
+            report::has_default_certificate(proxies)
+        } else {
+            true
+        };
         if is_needed && metadata(client, &manifest).await?.is_none() {
             missing.push(manifest.title());
         }

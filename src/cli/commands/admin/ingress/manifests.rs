@@ -5,7 +5,12 @@
 //!
 //! Traefik's `/ping` answers before any route is loaded. So the startup probe follows redirects that exist only once
 //! each provider has loaded: from our HTTPRoute to our Ingress, and from there to `/ping`.
+//!
+//! Without a default certificate, Traefik generates an RSA key before it applies any change, even that of one endpoint.
+//! On a busy node it then sends requests to pods that have already stopped.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::settings::{CLASS, CUSTOM_IMAGE, DEFAULT_CLASS, GATEWAY_RESOURCES, OWNER_LABEL, PINNED_IMAGE, Settings};
@@ -18,6 +23,8 @@ pub const NAME: &str = "barque-ingress";
 pub const STATUS_WRITER: &str = "barque-ingress-status";
 /// The name of the dashboard's objects, and of the transport by which Traefik verifies masters.
 pub const DASHBOARD: &str = "barque-dashboard";
+/// The name of the Secret with the certificate for hosts that have none, and of its volume.
+pub const DEFAULT_CERTIFICATE: &str = "barque-ingress-certificate";
 /// The name of the objects that the startup probe follows.
 const PROBE: &str = "barque-ingress-probe";
 /// The group of Gateway API.
@@ -76,7 +83,7 @@ impl Manifest {
     }
 }
 
-/// All objects, each after those that it depends on.
+/// All objects but the [`default_certificate`], each after those that it depends on.
 pub fn all(settings: &Settings) -> Vec<Manifest> {
     let mut all = Vec::from(access(settings));
     all.extend([service(), ingress_class(settings), probe_ingress()]);
@@ -89,7 +96,16 @@ pub fn all(settings: &Settings) -> Vec<Manifest> {
 
 /// The objects that any settings can produce.
 pub fn possible() -> Vec<Manifest> {
-    all(&Settings { image: PINNED_IMAGE.into(), is_default: true, gateway_api: true })
+    let mut possible = vec![default_certificate("", "")];
+    possible.extend(all(&Settings { image: PINNED_IMAGE.into(), is_default: true, gateway_api: true }));
+    possible
+}
+
+/// The Secret with a certificate and its key, both in PEM.
+pub fn default_certificate(certificate: &str, key: &str) -> Manifest {
+    let data = json!({"tls.crt": STANDARD.encode(certificate), "tls.key": STANDARD.encode(key)});
+    let secret = json!({"type": "kubernetes.io/tls", "data": data});
+    Manifest::new("v1", "Secret", Some(NAMESPACE), DEFAULT_CERTIFICATE, secret)
 }
 
 fn access(settings: &Settings) -> [Manifest; 3] {
@@ -226,14 +242,19 @@ fn pod_template(settings: &Settings, component: &str, options: &[Value]) -> Valu
         // Pings find a master that has frozen.
         "forwardingTimeouts": {"dialTimeout": "5s", "readIdleTimeout": "2s", "pingTimeout": "3s"},
     });
-    let middlewares = json!({"http": {"serversTransports": {DASHBOARD: to_masters}, "middlewares": {
+    let middlewares = json!({
         "redirect-to-https": {"redirectScheme": {"scheme": "https", "permanent": true}},
         "redirect-to-ping": {"redirectRegex": {"regex": format!("{INGRESS_PROBE_PATH}$"), "replacement": "/ping"}},
-    }}});
+    });
+    let certificate = json!({"certFile": "/certificate/tls.crt", "keyFile": "/certificate/tls.key"});
+    let file = json!({
+        "http": {"serversTransports": {DASHBOARD: to_masters}, "middlewares": middlewares},
+        "tls": {"stores": {"default": {"defaultCertificate": certificate}}},
+    });
     let source = json!({"fieldPath": format!("metadata.annotations['{MIDDLEWARES}']")});
     let ping = json!({"path": "/ping", "port": ADMIN_PORT});
     json!({
-        "metadata": {"labels": pod_labels(component), "annotations": {MIDDLEWARES: middlewares.to_string()}},
+        "metadata": {"labels": pod_labels(component), "annotations": {MIDDLEWARES: file.to_string()}},
         "spec": {
             "serviceAccountName": NAME,
             "priorityClassName": "system-cluster-critical",
@@ -258,10 +279,15 @@ fn pod_template(settings: &Settings, component: &str, options: &[Value]) -> Valu
                 "readinessProbe": {"httpGet": ping, "periodSeconds": 2, "timeoutSeconds": 5},
                 "livenessProbe": {"httpGet": ping, "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6},
                 "terminationMessagePolicy": "FallbackToLogsOnError",
-                "volumeMounts": [{"name": "config", "mountPath": "/config", "readOnly": true}],
+                "volumeMounts": [
+                    {"name": "config", "mountPath": "/config", "readOnly": true},
+                    {"name": DEFAULT_CERTIFICATE, "mountPath": "/certificate", "readOnly": true},
+                ],
             }],
             "volumes": [
                 {"name": "config", "downwardAPI": {"items": [{"path": "middlewares.yaml", "fieldRef": source}]}},
+                // If the Secret is deleted, all other hosts are still served.
+                {"name": DEFAULT_CERTIFICATE, "secret": {"secretName": DEFAULT_CERTIFICATE, "optional": true}},
             ],
         },
     })

@@ -91,7 +91,9 @@ async fn enable(
     let classes = cluster::classes(client).await?;
     let definitions = cluster::gateway_definitions(client).await?;
     let manifests = manifests::all(&Settings::choose(image, installed.as_ref(), &classes, &definitions));
-    for manifest in &manifests {
+    let credential = identity::self_signed::generate("Barque Ingress default certificate")?;
+    let certificate = manifests::default_certificate(credential.certificate_pem(), credential.key_pem());
+    for manifest in manifests.iter().chain([&certificate]) {
         if cluster::metadata(client, manifest).await?.is_some_and(|found| !settings::is_owned(&found)) {
             return Err(Error::Ingress(format!(
                 "{} already exists and was not created by `barque ingress enable`. Nothing was changed. If it belongs \
@@ -99,6 +101,10 @@ async fn enable(
                 manifest.title()
             )));
         }
+    }
+    // Running pods keep the certificate that they have loaded, and all should have the same.
+    if cluster::metadata(client, &certificate).await?.is_none() {
+        cluster::apply(client, &certificate).await?;
     }
     for manifest in &manifests {
         cluster::apply(client, manifest).await?;

@@ -10,7 +10,7 @@ use objects::log_text::one_line;
 use objects::pod_phase;
 use serde::Serialize;
 
-use super::manifests::{CONTROLLER, GATEWAY_SWITCH, NAME, NAMESPACE, READ_TIMEOUTS};
+use super::manifests::{CONTROLLER, DEFAULT_CERTIFICATE, GATEWAY_SWITCH, NAME, NAMESPACE, READ_TIMEOUTS};
 use super::settings::{self, CLASS, GatewayDefinitions};
 
 /// How many pods are described before the others are only counted.
@@ -75,6 +75,12 @@ fn has_variable(set: &DaemonSet, name: &str) -> bool {
 /// Whether the proxies are set up to serve Gateway API.
 pub fn serves_gateways(set: &DaemonSet) -> bool {
     has_variable(set, GATEWAY_SWITCH)
+}
+
+/// Whether the proxies mount the Secret with the default certificate. Those of releases before 0.5.0 do not.
+pub fn has_default_certificate(set: &DaemonSet) -> bool {
+    let mut mounts = container(set).into_iter().flat_map(|container| container.volume_mounts.iter().flatten());
+    mounts.any(|mount| mount.name == DEFAULT_CERTIFICATE)
 }
 
 /// Whether the proxies copy the Service's addresses into Gateways. A fixed address takes precedence.
