@@ -65,7 +65,7 @@ pub enum DashboardCommand {
     /// Stop serving the dashboard at a URL, and end the sessions of links
     Disable(AdministratorOptions),
     /// Print a one-time link that logs a browser in as the user of the kubeconfig
-    Link(AdministratorOptions),
+    Link(ClusterArgs),
 }
 
 /// The values of `barque plan --tool`.

@@ -5,7 +5,8 @@ use serde_json::json;
 
 use crate::access::request;
 use crate::admin::ingress::dashboard as ingress;
-use crate::insight::args::DashboardCommand;
+use crate::flags::AdministratorOptions;
+use crate::insight::args::{ClusterArgs, DashboardCommand};
 use crate::{Error, kubeconfig};
 
 pub async fn run(command: DashboardCommand) -> Result<(), Error> {
@@ -35,7 +36,8 @@ pub async fn run(command: DashboardCommand) -> Result<(), Error> {
                 request::post(&client, SETTINGS, &Publish { host: None, dry_run: false }).await?;
             request::show(&options, &published, "The dashboard has no URL now. `barque dashboard` still works.\n");
         }
-        DashboardCommand::Link(options) => {
+        DashboardCommand::Link(ClusterArgs { kubeconfig, output }) => {
+            let options = AdministratorOptions { kubeconfig, output };
             let (client, _) = kubeconfig::administrator(&kubeconfig::places(options.kubeconfig.clone()))?;
             let link: Link = request::post(&client, LINKS, &json!({})).await?;
             eprintln!("This link logs a browser in as you. It works once, within five minutes.");
