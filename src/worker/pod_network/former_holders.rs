@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn connections_are_passed_on_for_a_minute_after_each_move_to_this_node() {
-        let (mut moves, start) = (Moves::default(), Instant::now());
+        let mut moves = Moves::default();
+        let start = Instant::now();
         for (second, term, is_passed_on) in [
             (0, None, false),
             (1, Some(7), true),
@@ -149,7 +150,8 @@ mod tests {
 
     #[test]
     fn connections_are_not_passed_on_after_two_unanswered_probes_in_a_row() {
-        let (mut moves, now) = (Moves::default(), Instant::now());
+        let mut moves = Moves::default();
+        let now = Instant::now();
         moves.follow(&assigned(Some(7)), now);
         for (is_silent, is_passed_on) in [(true, true), (false, true), (true, true), (true, false), (false, false)] {
             moves.note_probes(&is_silent.then_some(FORMER_HOLDER).into_iter().collect());

@@ -201,11 +201,8 @@ fn after_cancellation(record: &Record, task: Task, situation: &Situation<'_>, du
     if is_ahead(cancelled, situation.now) {
         return due;
     }
-    let next_regular = match (task, &situation.timetable) {
-        (Task::Backup, Timetable::From(_, schedule)) => schedule.next(cancelled, &TimeZone::UTC),
-        _ => Some(later(cancelled, DAY)),
-    };
-    next_regular.map_or(due, |next| next.max(due))
+    let next_regular = next_scheduled(task, situation, cancelled).unwrap_or_else(|| later(cancelled, DAY));
+    next_regular.max(due)
 }
 
 /// The time `delay` after a recorded time, or `now` if that time is from a wrong clock.

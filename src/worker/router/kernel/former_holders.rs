@@ -68,7 +68,8 @@ impl FormerHolders {
     /// Commands that create the table of a family, in place of one that a killed agent has left.
     fn table_with(&self, family: &str, elements: &str) -> String {
         let (kind, hop_limit) = if family == IPV4 { ("ipv4_addr", "ip ttl") } else { ("ipv6_addr", "ip6 hoplimit") };
-        let (table, seconds) = (&self.table, Self::LIFETIME.as_secs());
+        let table = &self.table;
+        let seconds = Self::LIFETIME.as_secs();
         // `dup` lowers the hop limit, but does not check it.
         let pass_on = format!("{hop_limit} > 1 dup to {family} daddr map @former drop");
         // Connection tracking takes a stray ACK for a new connection, and a stray FIN or RST for invalid.
