@@ -116,6 +116,9 @@ pub fn checking(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
         return fail_for_agent(pass, index, message);
     }
     let health = health::is_healthy(pass, index, observed);
+    if pass.operation.kind == Kind::Reboot && health.is_ok() && health::is_proven(pass, index, observed).is_ok() {
+        reboot::admit_waiting_pods(pass, index, observed);
+    }
     if let Err(reason) = pass.soak(index, health, SOAK).and_then(|()| health::is_proven(pass, index, observed)) {
         return pass.wait_or_fail(index, &reason, "become healthy", deadline(pass));
     }

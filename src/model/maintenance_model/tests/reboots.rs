@@ -134,6 +134,21 @@ fn machine_waits_for_replacements_before_its_reboot_and_for_volumes_after_it() {
 }
 
 #[test]
+fn node_is_uncordoned_during_its_soak_only_if_a_workload_waits_for_it() {
+    for waits_for_node in [false, true] {
+        let mut world = rebooting(FIVE);
+        world.waits_for_node = waits_for_node;
+        world.run_to("n1", Step::Checking);
+        world.run_for(20);
+        assert_eq!(world.machine("n1").step, Step::Checking);
+        let node = world.fake("n1").node.unwrap();
+        assert_eq!((node.is_rebooting, node.is_cordoned), (true, !waits_for_node));
+        world.finish(State::Succeeded);
+        assert_released(&world);
+    }
+}
+
+#[test]
 fn machine_that_does_not_boot_or_only_says_so_halts_and_can_be_skipped() {
     for (defect, reason) in [(Defect::DoesNotBoot, "does not answer"), (Defect::PretendsToReboot, "same boot ID")] {
         let mut world = rebooting(FIVE);

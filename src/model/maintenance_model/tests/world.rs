@@ -29,6 +29,8 @@ pub struct World {
     pub blocked: Option<&'static str>,
     /// Whether the displaced workload lacks pods.
     pub lacks_pods: bool,
+    /// Whether that workload can run only on the node that it has left.
+    pub waits_for_node: bool,
     pub backup_error: Option<String>,
     pub backups: u32,
     /// The machines in the order in which they were stopped.
@@ -239,7 +241,7 @@ impl World {
             kind: "Deployment".into(),
             namespace: "shop".into(),
             name: "web".into(),
-            waits_for_node: false,
+            waits_for_node: self.waits_for_node,
         };
         let has_pods = watch.needs_pods && machine.pods > 0;
         Observed {
