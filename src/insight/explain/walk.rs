@@ -69,6 +69,8 @@ pub(crate) struct Walk<'v, 'a> {
     view: &'v Inspector<'a>,
     /// Whether the user has named one object (`Purpose::Object`), or asks about a whole namespace or the cluster.
     purpose: Purpose,
+    /// Whether the named object's harmless faults are left out, so that none is taken for the cause of an outage.
+    pub omits_harmless: bool,
     findings: Vec<Collected<'a>>,
     /// Each finding by its cause and its summary, which is how equal findings are recognized.
     by_summary: HashMap<(Cause, String), FindingId>,
@@ -83,6 +85,7 @@ impl<'v, 'a> Walk<'v, 'a> {
         Self {
             view,
             purpose,
+            omits_harmless: false,
             findings: Vec::new(),
             by_summary: HashMap::new(),
             visited: HashMap::new(),
@@ -176,7 +179,10 @@ impl<'v, 'a> Walk<'v, 'a> {
         let is_named_by_user = depth == 0 && self.purpose == Purpose::Object;
         if is_named_by_user {
             // These faults are reported only for the named object, because many working objects have them without harm.
-            let additional = causes::scrutinize(self.view, object);
+            let mut additional = causes::scrutinize(self.view, object);
+            if self.omits_harmless {
+                additional.findings.retain(|finding| finding.severity == Severity::Problem);
+            }
             diagnosis.findings.extend(additional.findings);
             diagnosis.next.extend(additional.next);
         }

@@ -29,6 +29,7 @@ pub(super) fn explain(
     let mut view = Inspector::new(state, &[], &ObjectReader, placement, now);
     view.is_discreet = true;
     let mut walk = Walk::new(&view, Purpose::Object);
+    walk.omits_harmless = true;
     walk.visit(workload, 0);
     // The evidence is left out: it has termination messages, and the output of probes.
     let Finding { cause, severity, summary, mut remedy, command, command_fixes, .. } =

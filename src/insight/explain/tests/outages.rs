@@ -139,6 +139,34 @@ fn outage_on_a_dead_node_has_that_cause() {
 }
 
 #[test]
+fn harmless_remark_is_not_given_as_the_cause_of_an_outage() {
+    let database = |ready: usize| {
+        let status = json!({"replicas": 1, "updatedReplicas": 1, "readyReplicas": ready});
+        object(
+            "apps/v1",
+            "StatefulSet",
+            "db",
+            None,
+            json!({"spec": {"replicas": 1, "serviceName": "db"}, "status": status}),
+        )
+    };
+    let owner = Some(("apps/v1", "StatefulSet", "db"));
+    let mut timeline = Timeline::new();
+    // Its pods have no DNS names, because the Service does not exist.
+    timeline.put(&database(1));
+    timeline.put(&pod("db-0", owner, "a", &ready()));
+    timeline.wait(1);
+    let mut restarting = waiting("ContainerCreating", "");
+    restarting["phase"] = json!("Running");
+    restarting["conditions"] = json!([{"type": "PodReadyToStartContainers", "status": "True"}]);
+    timeline.put(&pod("db-0", owner, "a", &restarting));
+    timeline.put(&database(0));
+    timeline.wait(11);
+    let explanation = timeline.facts().down.named[0].explanation.clone().unwrap();
+    assert!(explanation.cause.ends_with("is starting."), "{explanation:?}");
+}
+
+#[test]
 fn slow_start_is_an_outage_only_after_ten_minutes_and_a_failing_one_after_45_seconds() {
     let mut slow = Timeline::new();
     slow.set_pod(&slow.starting(), 0);
