@@ -48,16 +48,12 @@ def main() -> int:
     root.debian()
     remove_abandoned_sites()
     logs = root.CACHE / "logs" / time.strftime(f"%Y%m%d-%H%M%S-year-{arguments.seed}")
-    logs.mkdir(parents=True)
     print(f"Commands and journals go to {logs}", file=sys.stderr)
 
     with tempfile.TemporaryDirectory() as directory:
         lab = Lab(Site(f"run-{os.getpid()}"), build_package(arguments.program, Path(directory)), keep=False)
         with runner.closing(lab):
-            try:
-                record = driver.run(lab, year, logs / "commands.log")
-            finally:
-                lab.site.save_logs(logs)
+            record = driver.run(lab, year, logs)
     violations = rules.judge(record)
     print(summary.text(record, violations))
     if arguments.result:

@@ -15,11 +15,10 @@ from year.record import ORDERS, STATELESS, Episode, Observation, Record, Span, V
 def live_through(lab: Lab, steps: list[Step], without: Feature | None = None) -> list[Violation]:
     lab.make_room()
     lab.retire(FLEET)
-    log = root.CACHE / "logs" / time.strftime("%Y%m%d-%H%M%S-year-commands.log")
-    log.parent.mkdir(exist_ok=True)
-    record = driver.run(lab, plan.Plan(steps, without=without), log)
+    logs = root.CACHE / "logs" / time.strftime("%Y%m%d-%H%M%S-year")
+    record = driver.run(lab, plan.Plan(steps, without=without), logs)
     violations = rules.judge(record)
-    print(f"{summary.text(record, violations)}\nCommands: {log}")
+    print(f"{summary.text(record, violations)}\nCommands and journals: {logs}")
     if not without:
         lab.measure("short year: stateless applications down", rules.seconds_down(record, STATELESS, record.span))
     return violations

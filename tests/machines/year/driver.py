@@ -14,10 +14,10 @@ from harness.process import Failure, until
 from harness.shop import requesting
 from harness.webhook import Webhook
 
-from . import health, leaks, pager, rules, setup
+from . import health, leaks, pager, rules, setup, summary
 from .console import Console
 from .events import Events
-from .operator import Operator
+from .operator import Operator, wall_clock_offset
 from .plan import Event, Plan, Step, steps_without_store
 from .premises import Premises
 from .record import ORDERS, STATELESS, Broken, Episode, Record, Span, Violation
@@ -36,10 +36,12 @@ CLIENT_SLOWNESS_WITH_GUESTS = 5
 TARGETS = *STATELESS, f"{ORDERS}/cgi-bin/order"
 
 
-def run(lab: Lab, plan: Plan, log: Path) -> Record:
-    """Installs the site and lives through the steps. `log` gets every command with its output."""
+def run(lab: Lab, plan: Plan, logs: Path) -> Record:
+    """Installs the site and lives through the steps. The directory `logs` gets commands, journals and incidents."""
+    logs.mkdir(parents=True)
     with ExitStack() as stack:
-        year = Year(lab, stack, plan, log)
+        stack.callback(lab.site.save_logs, logs)
+        year = Year(lab, stack, plan, logs)
         try:
             year.live_through(plan.steps)
         except Broken as broken:
@@ -48,17 +50,19 @@ def run(lab: Lab, plan: Plan, log: Path) -> Record:
         except (Failure, AssertionError) as error:
             print("stopped", file=sys.stderr)
             year.record.violations.append(Violation("healthy", f"The year cannot continue: {error}"))
-        return year.close()
+        record = year.close()
+        (logs / "incidents.log").write_text(summary.incidents(record, wall_clock_offset()))
+        return record
 
 
 class Year:
-    def __init__(self, lab: Lab, stack: ExitStack, plan: Plan, log: Path) -> None:
+    def __init__(self, lab: Lab, stack: ExitStack, plan: Plan, logs: Path) -> None:
         print("Installing the site and the shop", file=sys.stderr, flush=True)
         self._network = lab.site.network
         (workstation,) = lab.site.boot(WORKSTATION)
         workstation.install(lab.package)
-        self._console = Console(workstation, log)
-        self._premises = Premises(lab.site, lab.package)
+        self._console = Console(workstation, logs / "commands.log")
+        self._premises = Premises(lab.site, lab.package, logs)
         self._webhook = Webhook(workstation)
         self._fleet = setup.form_cluster(self._console, self._premises, plan.has_guests)
         self._shop = Shop(self._console, is_replicated=plan.has_guests)

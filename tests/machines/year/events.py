@@ -130,7 +130,7 @@ class Events:
         until("the database to move", has_no_volume)
         self._console.run(documented(*page, "barque leave"), on=machine)
         self._fleet.nodes.remove(machine)
-        self._lab.site.discard(machine)
+        self._premises.discard(machine)
 
     def _rotate_keys(self) -> None:
         self._console.run(documented("security/keys.md", "Encryption at rest", "barque keys rotate"))
@@ -164,7 +164,8 @@ class Events:
         """The author of the release sees the failure, so no operator has to be called."""
         result = self._shop.deploy(*values)
         assert result.status != 0, f"the release with {values} has succeeded"
-        self._operator.take_release_back()
+        if not self._operator.take_release_back():
+            raise Broken("advice", "A release has failed, and `barque why` finds no cause.")
 
     def _delete_namespace(self) -> None:
         closure = Span(time.monotonic())

@@ -51,17 +51,21 @@ class Operator:
                 raise Broken("advice", f"The remedy of {finding['code']} has failed: {error}") from error
         self._look_at_failing_orders()
 
-    def take_release_back(self, why: str = f"barque why -n {NAMESPACE}") -> None:
-        """Asks why a release fails. Runs the printed command that takes it back, or else corrects the mistake."""
+    def take_release_back(self, why: str = f"barque why -n {NAMESPACE}") -> bool:
+        """Asks why a release fails. Runs the printed command that takes it back, or else corrects the mistake.
+
+        Returns whether Barque has named a cause.
+        """
         findings = json.loads(self._console.attempt(f"{why} -o json").stdout)["findings"]
         if not findings:
-            raise Broken("advice", "A release has failed, and `barque why` finds no cause.")
+            return False
         for finding in findings:
             command = finding["command"] or ""
             if finding["commandFixes"] or command.startswith("helm rollback"):
                 self._console.run(command)
-                return
+                return True
         self._shop.return_to_good_release()
+        return True
 
     def _deal_with(self, finding: Object) -> bool:
         """Returns whether there was something to do. A machine that others are repairing is waited for."""
@@ -81,7 +85,8 @@ class Operator:
             case "node-disk-pressure" if "systemctl restart" in finding["remedy"]:
                 self._console.run(printed(finding["remedy"], "systemctl restart"), on=self._fleet.machine(subject))
             case "workload-rolled-back" | "workload-not-rolled-back":
-                self.take_release_back(printed(finding["remedy"], "barque why"))
+                # The finding can outlast its cause by seconds.
+                return self.take_release_back(printed(finding["remedy"], "barque why"))
             case "replicas-share-node":
                 self._console.run(printed(finding["remedy"], "barque rebalance"))
             case "store-backup-failed" if self._premises.is_store_reachable and not self._premises.faults():

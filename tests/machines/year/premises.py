@@ -48,8 +48,9 @@ class Repair:
 
 
 class Premises:
-    def __init__(self, site: Site, package: Path) -> None:
+    def __init__(self, site: Site, package: Path, logs: Path) -> None:
         self.site = site
+        self._logs = logs
         # The release that new machines get.
         self.package = package
         self.destroyed: set[str] = set()
@@ -70,8 +71,19 @@ class Premises:
         return machines
 
     def destroy(self, machines: list[Machine]) -> None:
+        on_each(machines, self._save_journal)
         on_each(machines, Machine.power_cut)
         self.destroyed |= {machine.name for machine in machines}
+
+    def discard(self, machine: Machine) -> None:
+        """Removes a machine that has left its cluster."""
+        self._save_journal(machine)
+        self.site.discard(machine)
+
+    def _save_journal(self, machine: Machine) -> None:
+        """A later machine may have the same name."""
+        end = time.strftime("%H%M%S", time.gmtime())
+        (self._logs / f"{machine.name}-until-{end}.journal").write_text(machine.journal())
 
     def fill_disk(self, machine: Machine) -> None:
         machine.run(FILL_DISK)

@@ -142,4 +142,4 @@ def rehearse_restore(console: Console, premises: Premises, fleet: Fleet) -> None
     leave = documented(RESTORE_CLUSTER[0], "Rehearse a restore", "barque leave")
     for machine in reversed(machines):
         console.run(leave, on=machine)
-        premises.site.discard(machine)
+        premises.discard(machine)

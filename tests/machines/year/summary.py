@@ -1,5 +1,7 @@
 """What the report shows of a year: a table of outages, and the data of its timeline. Pure."""
 
+from datetime import UTC, datetime
+
 from harness.manifests import Object
 
 from . import rules
@@ -31,6 +33,21 @@ def table(record: Record) -> list[tuple[str, ...]]:
 def text(record: Record, violations: list[Violation]) -> str:
     lines = [f"{title:<20}" + "".join(f"{cell:>19}" for cell in cells) for title, *cells in [HEADINGS, *table(record)]]
     return "\n".join([*lines, *(f"BROKEN {violation.rule}: {violation.text}" for violation in violations)])
+
+
+def incidents(record: Record, wall_clock_offset: float) -> str:
+    """A line for each event, failed request and notification, with the time that the journals have."""
+    entries = [(episode.span.start, f"=== {episode.event.title}") for episode in record.episodes]
+    for request in record.requests:
+        if request.error:
+            seconds = request.ended - request.began
+            entries.append((request.began, f"{request.host}: {request.error} after {seconds:.1f} s {request.body!r}"))
+    for notification in record.notifications:
+        entries.append((notification["received"], "notification: {event} {code}: {message}".format(**notification)))
+    lines = []
+    for time, entry in sorted(entries):
+        lines.append(f"{datetime.fromtimestamp(time + wall_clock_offset, UTC):%T.%f} {entry}\n")
+    return "".join(lines)
 
 
 def report(record: Record, violations: list[Violation]) -> Object:
