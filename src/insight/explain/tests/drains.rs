@@ -179,6 +179,18 @@ fn pod_that_waits_for_its_only_node_is_not_told_to_add_one() {
 }
 
 #[test]
+fn pod_whose_volume_is_being_moved_is_not_told_to_uncordon_its_node() {
+    let conflict = Obstacle::Volume("node(s) didn't match PersistentVolume's node affinity".to_owned());
+    let volume = "metadata: {annotations: {volumes.barque/moves-to: b}}, spec: {csi: {driver: volumes.barque}}";
+    let world = World::new()
+        .with("PersistentVolume disk", volume)
+        .with("PersistentVolumeClaim data", "spec: {volumeName: disk}, status: {phase: Bound}")
+        .pending("volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]", [Obstacle::Cordoned, conflict]);
+    world.problem("pod/p", "waits for the volume of claim data");
+    assert_eq!(first(&world, "pod/p").command.unwrap(), "barque volume list -n default");
+}
+
+#[test]
 fn pod_without_room_elsewhere_is_first_told_to_uncordon_its_node() {
     let shortage = InsufficientResource { resource: "cpu".to_owned(), requested: 2, used: 1, capacity: 2 };
     let world = World::new().pending("", [Obstacle::Cordoned, Obstacle::Insufficient(shortage)]);

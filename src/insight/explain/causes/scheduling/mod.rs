@@ -169,6 +169,10 @@ fn explain_obstacle(
     let node_title = view.describe(&Key::new("nodes", "", node));
     Some(match obstacle {
         Obstacle::NotReady => node::failure(view, node)?,
+        Obstacle::Cordoned if let Some(claim) = volumes::moving_claim(subject) => Cause::Cordoned
+            .problem(format!("{owner} waits for the volume of claim {claim}, which is being moved to another node."))
+            .fix("Wait until its data is copied. The pod then starts on that node.")
+            .run(format!("barque volume list -n {}", stored.key.namespace)),
         Obstacle::Cordoned => {
             let finding = cordoned(subject, verdicts, node, &node_title);
             if may_read_node { finding.repair(format!("kubectl uncordon {node}")) } else { finding }

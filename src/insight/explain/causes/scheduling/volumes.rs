@@ -110,6 +110,15 @@ pub(super) fn locations(subject: &Subject<'_, '_>) -> Option<String> {
     if locations.is_empty() { None } else { Some(locations.join(", and ")) }
 }
 
+/// Returns the name of a claim of the pod whose local volume is being moved to another node.
+pub(super) fn moving_claim(subject: &Subject<'_, '_>) -> Option<String> {
+    claims_of(subject).into_iter().find_map(|(stored, claim)| {
+        let volume = subject.view.get("persistentvolumes", "", claims::bound_volume(&claim)?).found()?;
+        claims::move_of(&*volume.typed::<PersistentVolume>().ok()?)?;
+        Some(stored.key.name.to_string())
+    })
+}
+
 /// Says to which nodes the volume of one claim is tied. An unbound claim is judged by the existing volume that it would
 /// get, or else by where its StorageClass may provision one.
 fn location(view: &Inspector<'_>, claim: &PersistentVolumeClaim) -> Option<String> {
