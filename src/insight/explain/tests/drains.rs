@@ -187,7 +187,7 @@ fn pod_whose_volume_is_being_moved_is_not_told_to_uncordon_its_node() {
         .with("PersistentVolumeClaim data", "spec: {volumeName: disk}, status: {phase: Bound}")
         .pending("volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]", [Obstacle::Cordoned, conflict]);
     world.problem("pod/p", "waits for the volume of claim data");
-    assert_eq!(first(&world, "pod/p").command.unwrap(), "barque volume list -n default");
+    assert_eq!(first(&world, "pod/p").command.unwrap(), "kubectl events --for pvc/data -n default");
 }
 
 #[test]

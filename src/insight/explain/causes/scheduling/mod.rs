@@ -171,8 +171,8 @@ fn explain_obstacle(
         Obstacle::NotReady => node::failure(view, node)?,
         Obstacle::Cordoned if let Some(claim) = volumes::moving_claim(subject) => Cause::Cordoned
             .problem(format!("{owner} waits for the volume of claim {claim}, which is being moved to another node."))
-            .fix("Wait until its data is copied. The pod then starts on that node.")
-            .run(format!("barque volume list -n {}", stored.key.namespace)),
+            .fix(format!("Wait until its data is copied. If that fails, uncordon {node_title} to run the pod there."))
+            .run(format!("kubectl events --for pvc/{claim} -n {}", stored.key.namespace)),
         Obstacle::Cordoned => {
             let finding = cordoned(subject, verdicts, node, &node_title);
             if may_read_node { finding.repair(format!("kubectl uncordon {node}")) } else { finding }
