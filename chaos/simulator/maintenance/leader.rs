@@ -171,7 +171,9 @@ impl Leader {
             observed.agent = answer_of(report_beside_master(&member.machine, now));
         }
         if watch.needs_plan {
-            let workload = Displaced { kind: "Deployment".into(), name: "web".into(), ..Displaced::default() };
+            let waits_for_node = context.one_in(3);
+            let workload =
+                Displaced { kind: "Deployment".into(), name: "web".into(), waits_for_node, ..Displaced::default() };
             let displaced = if member.has_pods { vec![workload] } else { Vec::new() };
             observed.plan = Some(Ok(DrainPlan { harmed: Vec::new(), displaced }));
         }
@@ -179,7 +181,8 @@ impl Leader {
             let clause = if member.blocked_until > now { "budget web allows no disruption" } else { "pod web moves" };
             observed.pods_left = Some(clause.to_owned());
         }
-        if member.replaced_at > now {
+        let is_kept_out = member.node.is_cordoned && watch.displaced.iter().any(|workload| workload.waits_for_node);
+        if member.replaced_at > now || is_kept_out {
             observed.unavailable.clone_from(&watch.displaced);
         }
         observed

@@ -64,7 +64,7 @@ fn rechecks(operation: &Operation) -> bool {
 
 fn watch(operation: &Operation, machine: &Machine) -> Watch {
     let is_drained = operation.kind == Kind::Reboot && machine.node.is_some();
-    let awaits_workloads = matches!(machine.step, Step::Draining | Step::Settling);
+    let awaits_workloads = matches!(machine.step, Step::Draining | Step::Checking | Step::Settling);
     Watch {
         id: machine.id(),
         node: machine.node.clone(),

@@ -91,7 +91,7 @@ fn drain(pass: &mut Pass<'_>, index: usize, observed: &Observed) -> Result<(), S
 
 /// Uncordons a working node before the end of its soak, if a workload is down until then.
 pub fn admit_waiting_pods(pass: &mut Pass<'_>, index: usize, observed: &Observed) {
-    let is_awaited = pass.machine(index).displaced.iter().any(|workload| workload.waits_for_node);
+    let is_awaited = observed.unavailable.iter().any(|workload| workload.waits_for_node);
     if is_awaited && observed.node.is_some_and(|node| node.has_own_cordon) {
         pass.change_node(index, NodeChange::Uncordon);
     }

@@ -135,14 +135,16 @@ fn machine_waits_for_replacements_before_its_reboot_and_for_volumes_after_it() {
 
 #[test]
 fn node_is_uncordoned_during_its_soak_only_if_a_workload_waits_for_it() {
-    for waits_for_node in [false, true] {
+    for (waits_for_node, lacks_pods, is_cordoned) in [(true, true, false), (true, false, true), (false, true, true)] {
         let mut world = rebooting(FIVE);
         world.waits_for_node = waits_for_node;
         world.run_to("n1", Step::Checking);
+        world.lacks_pods = lacks_pods;
         world.run_for(20);
         assert_eq!(world.machine("n1").step, Step::Checking);
         let node = world.fake("n1").node.unwrap();
-        assert_eq!((node.is_rebooting, node.is_cordoned), (true, !waits_for_node));
+        assert_eq!((node.is_rebooting, node.is_cordoned), (true, is_cordoned), "{waits_for_node} {lacks_pods}");
+        world.lacks_pods = false;
         world.finish(State::Succeeded);
         assert_released(&world);
     }
