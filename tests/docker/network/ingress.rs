@@ -159,6 +159,7 @@ fn traefik_is_enabled_serves_ingresses_and_gateways_and_is_removed() {
     ingresses_are_served_beside_another_default_class(&edge);
     https_is_served_while_challenges_stay_on_http(&edge);
     all_nodes_keep_one_default_certificate(&edge);
+    a_deleted_default_certificate_is_reported_and_replaced(&edge);
     edge.kubectl("delete ingressclass other");
     gateways_are_served_once_their_definitions_exist(&edge);
     a_floating_address_keeps_the_client_address(&edge);
@@ -266,11 +267,20 @@ fn all_nodes_keep_one_default_certificate(edge: &Edge) {
     let stored = edge.run_kubectl(&arguments).expect("the Secret");
     assert!(stored.contains("BEGIN CERTIFICATE"), "{stored}");
     for node in nodes() {
-        let mut curl = edge.machines.tool(Path::new("curl"));
-        curl.args(["-sSk", "--noproxy", "*", "--max-time", "10", "-w", "%{certs}", &format!("https://{node}/")]);
-        let output = curl.output().expect("curl");
-        assert!(String::from_utf8_lossy(&output.stdout).contains(stored.trim()), "{node}: {output:?}");
+        edge.eventually(&format!("the Secret's certificate at {node}"), || {
+            let mut curl = edge.machines.tool(Path::new("curl"));
+            curl.args(["-sSk", "--noproxy", "*", "--max-time", "10", "-w", "%{certs}", &format!("https://{node}/")]);
+            let output = curl.output().map_err(Error::system("run curl"))?;
+            Ok(String::from_utf8_lossy(&output.stdout).contains(stored.trim()).then_some(()))
+        });
     }
+}
+
+fn a_deleted_default_certificate_is_reported_and_replaced(edge: &Edge) {
+    edge.run_kubectl(&["-n", "kube-system", "delete", "secret", "barque-ingress-certificate"]).expect("a deletion");
+    edge.assert_fails("show", "Secret kube-system/barque-ingress-certificate");
+    edge.enable();
+    all_nodes_keep_one_default_certificate(edge);
 }
 
 /// A definition of Gateway API without a schema.

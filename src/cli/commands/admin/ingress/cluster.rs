@@ -129,6 +129,15 @@ pub async fn apply(client: &Client, manifest: &Manifest) -> Result<(), Error> {
     client.json(call).await.map(drop).map_err(|error| failed("apply", &manifest.title(), Error::Client(error)))
 }
 
+/// Creates an object unless it exists, and returns its uid.
+pub async fn create_once(client: &Client, manifest: &Manifest) -> Result<String, Error> {
+    if metadata(client, manifest).await?.is_none() {
+        apply(client, manifest).await?;
+    }
+    let uid = metadata(client, manifest).await?.and_then(|found| found.uid);
+    uid.ok_or_else(|| failed("create", &manifest.title(), "it was deleted at once; repeat the command"))
+}
+
 /// Deletes an object if `enable` created it. Returns whether it did.
 pub async fn delete_owned(client: &Client, manifest: &Manifest) -> Result<bool, Error> {
     let Some(found) = metadata(client, manifest).await?.filter(settings::is_owned) else { return Ok(false) };

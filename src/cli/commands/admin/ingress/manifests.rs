@@ -46,6 +46,8 @@ const INGRESS_PROBE_PATH: &str = "/loaded/ingresses";
 const GATEWAY_PROBE_PATH: &str = "/loaded/gateways";
 /// The pod annotation that holds the file provider's content. Unlike with a ConfigMap, a change replaces the pods.
 pub const MIDDLEWARES: &str = "network.barque/traefik-middlewares";
+/// The pod annotation with the uid of the default certificate's Secret. Traefik reads that Secret only when it starts.
+const CERTIFICATE_UID: &str = "network.barque/certificate-uid";
 /// How long a terminating Traefik keeps accepting connections, while nodes stop sending it new ones.
 const ACCEPT_GRACE_SECONDS: u32 = 5;
 /// How long open requests may take after that.
@@ -73,6 +75,13 @@ impl Manifest {
         }
         let plural = if kind.ends_with('s') { "es" } else { "s" };
         Self { path: format!("{path}/{}{plural}/{name}", kind.to_lowercase()), object }
+    }
+
+    /// Makes a workload replace its pods if they have started with another default certificate, or with none.
+    pub fn follow_certificate(&mut self, secret_uid: &str) {
+        if let Some(annotations) = self.object.pointer_mut("/spec/template/metadata/annotations") {
+            annotations[CERTIFICATE_UID] = json!(secret_uid);
+        }
     }
 
     /// As in `Service kube-system/barque-ingress`.
@@ -286,7 +295,7 @@ fn pod_template(settings: &Settings, component: &str, options: &[Value]) -> Valu
             }],
             "volumes": [
                 {"name": "config", "downwardAPI": {"items": [{"path": "middlewares.yaml", "fieldRef": source}]}},
-                // If the Secret is deleted, all other hosts are still served.
+                // Without the Secret, only the hosts that have no certificate of their own lose HTTPS.
                 {"name": DEFAULT_CERTIFICATE, "secret": {"secretName": DEFAULT_CERTIFICATE, "optional": true}},
             ],
         },

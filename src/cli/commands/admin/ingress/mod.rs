@@ -90,7 +90,7 @@ async fn enable(
     let installed = cluster::proxies(client).await?;
     let classes = cluster::classes(client).await?;
     let definitions = cluster::gateway_definitions(client).await?;
-    let manifests = manifests::all(&Settings::choose(image, installed.as_ref(), &classes, &definitions));
+    let mut manifests = manifests::all(&Settings::choose(image, installed.as_ref(), &classes, &definitions));
     let credential = identity::self_signed::generate("Barque Ingress default certificate")?;
     let certificate = manifests::default_certificate(credential.certificate_pem(), credential.key_pem());
     for manifest in manifests.iter().chain([&certificate]) {
@@ -102,11 +102,9 @@ async fn enable(
             )));
         }
     }
-    // Running pods keep the certificate that they have loaded, and all should have the same.
-    if cluster::metadata(client, &certificate).await?.is_none() {
-        cluster::apply(client, &certificate).await?;
-    }
-    for manifest in &manifests {
+    let secret_uid = cluster::create_once(client, &certificate).await?;
+    for manifest in &mut manifests {
+        manifest.follow_certificate(&secret_uid);
         cluster::apply(client, manifest).await?;
     }
     progress.begin("Waiting for Traefik and its address");
