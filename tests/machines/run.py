@@ -44,7 +44,7 @@ def main() -> int:
     arguments = parser.parse_args()
     cases = runner.select(runner.find(CASES, GROUPS), arguments.cases)
     if not arguments.cases.strip():
-        cases = [case for case in cases if not case.name.startswith(("replica_", "fleet_deadlines", "year::"))]
+        cases = [case for case in cases if not case.name.startswith(("replica_", "fleet_deadlines"))]
     if arguments.list:
         print("\n".join(case.name for case in cases))
         return 0

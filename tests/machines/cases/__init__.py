@@ -37,7 +37,7 @@ GROUPS = [
     "fleet_formats",
     # The same, and only if they are named: each waits for a quarter of an hour or more.
     "fleet_deadlines",
-    # On machines of its own, in the fleet's place, and only if they are named.
+    # On machines of its own, in the fleet's place.
     "year",
     # On lab.pair(), with the guest.
     "guest",
