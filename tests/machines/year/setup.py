@@ -113,13 +113,18 @@ def open_shop(console: Console, fleet: Fleet, shop: Shop, store_url: str, withou
     assert "live files" not in backups, backups
     console.run(documented(CHECKLIST, "Security", "barque access"))
 
-    def loses_only_a_local_volume() -> bool:
+    def loses_only_the_database_or_a_copy() -> bool:
         losses = console.attempt(documented(CHECKLIST, "Failures and maintenance", "barque plan --lose-each")).stdout
-        assert losses.count("recovers") == len(fleet.nodes) - (0 if shop.is_replicated else 1), losses
+        if shop.is_replicated:
+            # No third machine has DRBD, so a lost copy is not rebuilt.
+            assert losses.count("has only one current copy") == len(fleet.workers), losses
+            assert losses.count("recovers") == len(fleet.masters), losses
+        else:
+            assert losses.count("recovers") == len(fleet.nodes) - 1, losses
         return True
 
     # A replicated volume has to be synchronized first.
-    until("the shop to survive the loss of each machine", loses_only_a_local_volume, timeout=600, every=10)
+    until("the shop to survive the loss of each machine", loses_only_the_database_or_a_copy, timeout=600, every=10)
     console.run(documented("operate/upgrades.md", "Schedule reboots", "barque reboot schedule"))
     until("a cluster without findings", lambda: workstation.run("barque status --check --workloads"), every=2)
 
