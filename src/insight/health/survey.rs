@@ -15,6 +15,8 @@ use tokio::task::JoinSet;
 
 /// How long one master may take to answer; a frozen one is shown as unreachable.
 const DEADLINE: Duration = Duration::from_millis(1_500);
+/// The same for a second attempt, if no master has answered in time. On an overloaded machine, all of them seem slow.
+const PATIENT_DEADLINE: Duration = Duration::from_secs(5);
 /// The same for a view that is refreshed all the time, which a frozen master must not delay.
 const QUICK_DEADLINE: Duration = Duration::from_millis(300);
 /// How long a master's own address is waited for once that master has answered at another one. Outside the masters' network,
@@ -32,6 +34,8 @@ const EPOCH: &str = "epoch_header";
 pub const OTHER_EPOCH: &str = "rebuilt or restored";
 /// Part of the reason for a master of another cluster that has the same authority, as the copy of a cluster has.
 pub const OTHER_CLUSTER: &str = "belongs to another cluster";
+/// Part of the reason for a master that has not answered within the deadline.
+const TIMED_OUT: &str = "timed out";
 
 /// A master's name where that is known, its address, and its status or the reason why there is none.
 pub type View = (Option<String>, Address, Result<Value, String>);
@@ -51,24 +55,41 @@ pub struct Survey {
 /// # Errors
 /// Only if the masters [refuse](refusal::is_refusal) the caller.
 pub async fn masters(client: &Client) -> Result<Vec<View>, client::Error> {
-    Ok(by_member(&discover(client, false, DEADLINE).await?))
+    let first = masters_without_retry(client).await?;
+    if may_only_be_slow(&first) { masters_within(client, PATIENT_DEADLINE).await } else { Ok(first) }
 }
 
-/// As [`masters`], but waits for slow masters only if no other answers.
+/// As [`masters`], for a caller that allows for slow masters by itself.
+pub async fn masters_without_retry(client: &Client) -> Result<Vec<View>, client::Error> {
+    masters_within(client, DEADLINE).await
+}
+
+/// As [`masters`], but waits for slow masters only if no other answers, and then less long.
 pub async fn masters_quickly(client: &Client) -> Result<Vec<View>, client::Error> {
-    let views = discover(client, false, QUICK_DEADLINE).await?;
-    if answers(&views).next().is_some() { Ok(by_member(&views)) } else { masters(client).await }
+    let quick = masters_within(client, QUICK_DEADLINE).await?;
+    if answers(&quick).next().is_some() { Ok(quick) } else { masters_without_retry(client).await }
+}
+
+async fn masters_within(client: &Client, deadline: Duration) -> Result<Vec<View>, client::Error> {
+    Ok(by_member(&discover(client, false, deadline).await?))
 }
 
 /// As [`masters`], and also looks for other clusters at the kubeconfig's addresses and those of former masters.
 pub async fn survey(client: &Client) -> Result<Survey, client::Error> {
-    survey_within(client, DEADLINE).await
+    let first = survey_within(client, DEADLINE).await?;
+    if may_only_be_slow(&first.masters) { survey_within(client, PATIENT_DEADLINE).await } else { Ok(first) }
 }
 
-/// As [`survey`], but waits for slow masters only if no other answers.
+/// As [`survey`], but waits for slow masters only if no other answers, and then less long.
 pub async fn survey_quickly(client: &Client) -> Result<Survey, client::Error> {
     let quick = survey_within(client, QUICK_DEADLINE).await?;
-    if answers(&quick.masters).next().is_some() { Ok(quick) } else { survey(client).await }
+    if answers(&quick.masters).next().is_some() { Ok(quick) } else { survey_within(client, DEADLINE).await }
+}
+
+/// Whether no master has answered, but one might with more time.
+fn may_only_be_slow(views: &[View]) -> bool {
+    let has_timed_out = |(_, _, view): &View| view.as_ref().is_err_and(|reason| reason.contains(TIMED_OUT));
+    answers(views).next().is_none() && views.iter().any(has_timed_out)
 }
 
 async fn survey_within(client: &Client, deadline: Duration) -> Result<Survey, client::Error> {
@@ -100,9 +121,12 @@ impl Survey {
 
 /// The views of the masters at known addresses.
 pub async fn named(client: &Client, masters: Vec<(Option<String>, Address)>) -> Result<Survey, client::Error> {
-    let (mut masters, refusal) = ask(client, masters, DEADLINE, &[]).await;
-    reject_foreign(&mut masters, &client.epoch().get());
-    Ok(Survey { masters: unless_refused(masters, refusal)?, others: Vec::new() })
+    let (mut views, mut refusal) = ask(client, masters.clone(), DEADLINE, &[]).await;
+    if may_only_be_slow(&views) {
+        (views, refusal) = ask(client, masters, PATIENT_DEADLINE, &[]).await;
+    }
+    reject_foreign(&mut views, &client.epoch().get());
+    Ok(Survey { masters: unless_refused(views, refusal)?, others: Vec::new() })
 }
 
 async fn discover(client: &Client, with_former: bool, deadline: Duration) -> Result<Vec<View>, client::Error> {
@@ -152,7 +176,7 @@ async fn ask(
     let mut views: Vec<View> = Vec::new();
     let mut requests = JoinSet::new();
     for (position, (name, address)) in masters.into_iter().enumerate() {
-        views.push((name, address.clone(), Err(format!("{address}: timed out"))));
+        views.push((name, address.clone(), Err(format!("{address}: {TIMED_OUT}"))));
         let client = client.clone();
         requests.spawn(async move {
             let call = Call::get("/barque/v1/status").deadline(deadline);
@@ -330,6 +354,14 @@ mod tests {
             assert_eq!((route(&masters[1]).port(), is_outside(&masters)), (port, outside));
         }
         assert!(!is_outside(&[at(2, Err("timed out"))]));
+    }
+
+    #[test]
+    fn masters_get_more_time_only_if_none_has_answered_and_one_has_timed_out() {
+        let slow = at(1, Err("https://127.0.0.1:1: timed out"));
+        assert!(may_only_be_slow(&[slow.clone(), at(2, Err("refused"))]));
+        assert!(!may_only_be_slow(&[slow, at(2, Ok(view(2, "leader")))]));
+        assert!(!may_only_be_slow(&[at(1, Err("refused")), at(2, Err("refused"))]));
     }
 
     #[test]

@@ -6,7 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testkit::{require, until};
 
@@ -134,6 +136,23 @@ fn doctor_checks_members_from_either_role_and_without_a_quorum() {
     let down = [("cluster.no-master-answers", "failure", ""), ("reach.api", "failure", "refused")];
     machine.expect(&["--bundle", "down.tar.gz"], &down);
     assert!(machine.path("down.tar.gz").exists());
+}
+
+#[test]
+fn slow_master_is_not_taken_for_a_stopped_one() {
+    let machine = Machine::new();
+    let (master, _node, _) = machine.start();
+    master.signal(Signal::SIGSTOP);
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            // The master is this slow, which exceeds the first deadline of `status`.
+            std::thread::sleep(Duration::from_millis(2_500));
+            master.signal(Signal::SIGCONT);
+        });
+        machine.command(BARQUE).args(["status", "--kubeconfig", "kubeconfig", "-o", "json"]).output().unwrap()
+    });
+    let status = String::from_utf8_lossy(&output.stdout);
+    assert!(status.contains("single-master") && !status.contains("no-master-answers"), "{output:?}");
 }
 
 #[test]

@@ -48,7 +48,7 @@ async fn watch(client: &Client) -> Error {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         // A master that refuses this user its status is up, and answers the request itself.
-        let Ok(views) = status::masters(client).await else { continue };
+        let Ok(views) = health::survey::masters_without_retry(client).await else { continue };
         // The masters may only be slow: any response counts.
         if status::best(&views).is_none()
             && let Err(error) = client.request(Call::get("/livez").deadline(SILENCE_MAX)).await
