@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 
 use client::Client;
 use explain::text::{counted, printable};
+use explain::{Cause, Finding};
 use plan_model::{Apply, File, Request};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::admin::{quorum, status};
 use crate::insight::args::{PlanArgs, Tool};
@@ -93,17 +95,27 @@ async fn lose_each(client: &Client) -> Result<Vec<Loss>, Error> {
     Ok(losses)
 }
 
-fn table(losses: &[Loss]) -> String {
-    let failing = losses.iter().filter(|loss| !loss.plan.ok).count();
-    let mut out = match failing {
-        0 => {
-            format!("The cluster would recover from the loss of any one of its {}.\n\n", counted(losses.len(), "node"))
+/// Whether all workloads would run again, and the only problem is a replicated volume without its second copy.
+fn loses_only_copies(plan: &Plan) -> bool {
+    let is_lost_copy = |finding: &Finding<String>| json!(Cause::VolumeDegraded) == finding.cause;
+    plan.shortfalls.is_empty() && plan.obstacles.is_empty() && plan.findings.iter().all(is_lost_copy)
+}
+
+fn verdict(losses: &[Loss]) -> String {
+    let nodes = counted(losses.len(), "node");
+    let failing = losses.iter().map(|loss| &loss.plan).filter(|plan| !plan.ok);
+    let (degrading, harmful): (Vec<&Plan>, Vec<&Plan>) = failing.partition(|plan| loses_only_copies(plan));
+    match (harmful.len(), degrading.len()) {
+        (0, 0) => format!("The cluster would recover from the loss of any one of its {nodes}."),
+        (0, count) => {
+            format!("The loss of {count} of {nodes} would leave replicated volumes with one copy; see --lose NODE.")
         }
-        _ => format!(
-            "The loss of {failing} of {} would leave workloads unavailable; see --lose NODE.\n\n",
-            counted(losses.len(), "node")
-        ),
-    };
+        (count, _) => format!("The loss of {count} of {nodes} would leave workloads unavailable; see --lose NODE."),
+    }
+}
+
+fn table(losses: &[Loss]) -> String {
+    let mut out = format!("{}\n\n", verdict(losses));
     let width = losses.iter().map(|loss| loss.node.len()).chain(["NODE".len()]).max().unwrap_or(0);
     out += &format!("{:<width$}  {:>8}  RESULT\n", "NODE", "REPLACED");
     for Loss { node, plan } in losses {
@@ -155,4 +167,35 @@ fn collect(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Er
         entries.iter().try_for_each(|one| collect(one, depth - 1, found))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    fn loss(causes: &[&str]) -> Loss {
+        let finding = |cause: &&str| {
+            json!({
+                "cause": cause, "severity": "problem", "summary": "", "evidence": [], "log": [], "remedy": "",
+                "affected": [], "affectedCount": 0,
+            })
+        };
+        let findings: Vec<Value> = causes.iter().map(finding).collect();
+        let plan = json!({
+            "revision": 1, "ok": causes.is_empty(), "summary": "", "objects": [], "nodes": [], "peak": 0,
+            "shortfalls": [], "findings": findings, "obstacles": [], "notes": [],
+        });
+        Loss { node: "n".to_owned(), plan: serde_json::from_value(plan).unwrap() }
+    }
+
+    #[test]
+    fn lost_copy_of_a_replicated_volume_is_not_called_an_outage() {
+        let degrading = || loss(&["volume-degraded"]);
+        let copies = verdict(&[loss(&[]), degrading(), degrading()]);
+        assert!(copies.contains("2 of 3 nodes would leave replicated volumes with one copy"), "{copies}");
+        let outage = verdict(&[loss(&[]), degrading(), loss(&["volume-degraded", "volume-on-dead-node"])]);
+        assert!(outage.contains("1 of 3 nodes would leave workloads unavailable"), "{outage}");
+    }
 }
