@@ -97,7 +97,7 @@ pub enum IngressCommand {
     /// IngressClass and the GatewayClass are called `traefik`.
     ///
     /// New pods become ready only with the Ingress, Gateway and HTTPRoute `barque-ingress-probe`, so do not delete
-    /// those, or the Secret. Repeat this command if you do, or if you remove Gateway API's definitions.
+    /// those. Repeat this command if you delete any of its objects, or remove Gateway API's definitions.
     ///
     /// A request and its body must arrive within six hours, and a stalled client can hold its connection for as long.
     /// The access log omits Barque's dashboard, whose URLs can contain login codes. With over 16 node addresses and no

@@ -215,6 +215,9 @@ impl Observed {
         if !READ_TIMEOUTS.iter().all(|name| has_variable(&self.proxies, name)) {
             notes.push("uploads are cut off after 60 s: run `barque ingress enable` to update the settings".into());
         }
+        if !has_default_certificate(&self.proxies) {
+            notes.push("rollouts can fail requests on busy nodes: run `barque ingress enable` to end that".into());
+        }
         if self.status_writer.as_ref().is_some_and(has_empty_dir) {
             notes.push("`kubectl drain` needs --delete-emptydir-data: run `barque ingress enable` to end that".into());
         }
@@ -324,7 +327,10 @@ mod tests {
     }
 
     fn healthy() -> Observed {
-        let container = json!({"name": "c", "image": "new", "env": READ_TIMEOUTS.map(|name| json!({"name": name}))});
+        let container = json!({
+            "name": "c", "image": "new", "env": READ_TIMEOUTS.map(|name| json!({"name": name})),
+            "volumeMounts": [{"name": DEFAULT_CERTIFICATE, "mountPath": "/certificate"}],
+        });
         Observed {
             proxies: typed(json!({
                 "metadata": {"generation": 2},
@@ -436,5 +442,13 @@ mod tests {
         let mut manifests = super::super::manifests::possible().into_iter();
         observed.proxies = typed(manifests.find(|it| it.object["kind"] == "DaemonSet").unwrap().object);
         assert!(!observed.report().text().contains("cut off"));
+    }
+
+    #[test]
+    fn proxies_without_a_default_certificate_get_a_note() {
+        let mut observed = healthy();
+        assert_eq!(observed.notes(), [""; 0]);
+        observed.proxies.spec.template.spec.as_mut().unwrap().containers[0].volume_mounts = None;
+        assert!(observed.report().text().contains("on busy nodes: run `barque ingress enable`"));
     }
 }
