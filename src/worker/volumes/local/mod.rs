@@ -37,6 +37,7 @@ pub use scratch::Scratch;
 pub(crate) use transfer::Round;
 pub(crate) use volume::LocalVolume;
 
+use crate::mounts::mounts_below;
 use crate::mounts::tmpfs::{is_mounted, unmount};
 use crate::named_locks::NamedLocks;
 use base::blocking;
@@ -311,12 +312,10 @@ impl LocalVolumes {
     /// begins to use is named before it is mounted.
     pub async fn unmount_unused(&self, in_use: impl Fn() -> io::Result<BTreeSet<String>> + Clone + Send + 'static) {
         let folder = self.place.path();
-        let names = mount_points(folder)
-            .into_iter()
-            .filter(|point| is_mounted(point))
-            .filter_map(|point| point.file_name().map(|name| name.to_string_lossy().into_owned()));
-        let names = names.chain(self.opened().clone());
-        let names: BTreeSet<String> = names.chain(image::attached(folder).into_iter().map(|(_, name)| name)).collect();
+        // If the list of mounts cannot be read, the loop devices below still lead to their volumes.
+        let mut names = mounted_volumes(folder).unwrap_or_default();
+        names.extend(self.opened().clone());
+        names.extend(image::attached(folder).into_iter().map(|(_, name)| name));
         // A volume in use may be locked for as long as a copy of it takes.
         let used = blocking(in_use.clone()).await.unwrap_or_default();
         for name in names.difference(&used) {
@@ -358,7 +357,8 @@ impl LocalVolumes {
     fn is_only_mounted(&self, name: &str) -> bool {
         self.plain.is_none()
             && !self.is_replica(name)
-            && !self.image(name).exists()
+            // An error is no removal: the disk may have failed.
+            && matches!(self.image(name).try_exists(), Ok(false))
             && is_mounted(&self.mount_point(name))
     }
 
@@ -529,11 +529,13 @@ pub(crate) fn is_device_of(device: &Path, volume: &str) -> bool {
     Path::new(file.trim_end()).file_name().is_some_and(|file| *file == *format!("{volume}.img"))
 }
 
-/// The mount points of volumes in a folder.
-fn mount_points(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_volume = |path: &PathBuf| path.file_name().is_some_and(|name| OTHERS.iter().all(|other| name != *other));
-    entries.filter(|path| path.is_dir() && is_volume(path)).collect()
+/// The names of the mounted volumes in a folder. They come from the kernel's list, because a failed disk cannot be read.
+fn mounted_volumes(folder: &Path) -> io::Result<BTreeSet<String>> {
+    // The kernel lists paths without links.
+    let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    let points = mounts_below(&folder)?.into_iter().filter(|point| point.parent() == Some(&folder));
+    let names = points.filter_map(|point| Some(point.file_name()?.to_string_lossy().into_owned()));
+    Ok(names.filter(|name| !OTHERS.contains(&name.as_str())).collect())
 }
 
 /// Ends the copies of a mount in other namespaces, which the kernel does when its mount point is removed. A container
@@ -552,7 +554,7 @@ pub(crate) fn unmount_all(folder: &Path) -> io::Result<()> {
     replicas.iter().try_for_each(|device| crate::drbd::clean_up("resume-io", device))?;
     scratch::remove_all(folder)?;
     image::detach_all(folder);
-    mount_points(folder).iter().filter(|point| is_mounted(point)).try_for_each(|point| unmount(point))?;
+    mounted_volumes(folder)?.iter().try_for_each(|name| unmount(&folder.join(name)))?;
     replicas.iter().try_for_each(|device| {
         mapper::Mapped::origin(device).iter().for_each(mapper::Mapped::release);
         crate::drbd::clean_up("down", device)

@@ -19,9 +19,15 @@ pub fn mount_at(folder: &Path, options: &str) -> io::Result<()> {
 
 /// Whether `folder` is a mount point.
 pub fn is_mounted(folder: &Path) -> bool {
-    let device = |path: &Path| fs::symlink_metadata(path).map(|found| found.dev()).ok();
-    let above = folder.parent().and_then(device);
-    above.is_some() && device(folder).is_some_and(|own| Some(own) != above)
+    let Some(parent) = folder.parent() else { return false };
+    let device = |path: &Path| fs::symlink_metadata(path).map(|found| found.dev());
+    match (device(folder), device(parent)) {
+        (Ok(own), Ok(above)) => own != above,
+        (Err(error), _) if error.kind() == io::ErrorKind::NotFound => false,
+        // After an I/O error, XFS refuses every `stat`. What is mounted on it, or is such a file system, still has to be
+        // unmounted.
+        _ => super::is_listed(folder).unwrap_or(false),
+    }
 }
 
 /// Unmounts what is mounted at `folder`, with everything below it. Containers that have it mounted keep it.

@@ -187,3 +187,40 @@ async fn private_copy_of_the_mount_does_not_keep_an_unused_volume_attached() {
     until_async("the device is freed", async || image::attached(volumes.place.path()).is_empty()).await;
     container.wait().unwrap();
 }
+
+/// Stops an XFS file system as an I/O error would. It then refuses even `stat`.
+fn shut_down(point: &Path) {
+    assert!(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(point).status().unwrap().success());
+    assert!(fs::metadata(point).is_err());
+}
+
+#[tokio::test]
+async fn volumes_on_a_failed_disk_are_unmounted() {
+    require!(let Some((world, disk)) = on_small_disk().await, "root, loop devices and XFS");
+    let volumes = &world.volumes;
+    for name in ["one", "two"] {
+        volumes.make(&volume(name, 32, true)).await.unwrap();
+        volumes.mount(&volume(name, 32, true)).await.unwrap();
+    }
+    shut_down(&disk.point);
+    assert_eq!(volumes.damage(&volume("one", 32, true)).filter(|text| text.contains("was deleted")), None);
+
+    let mounted = || crate::mounts::mounts_below(volumes.place.path()).unwrap();
+    volumes.unmount_unused(|| Ok(["two".to_owned()].into())).await;
+    assert_eq!(mounted(), [volumes.mount_point("two")]);
+    unmount_all(volumes.place.path()).unwrap();
+    assert_eq!(mounted(), [] as [PathBuf; 0]);
+}
+
+#[tokio::test]
+async fn volume_whose_own_file_system_has_failed_works_again_for_the_next_pod() {
+    require!(let Some((world, _disk)) = on_small_disk().await, "root, loop devices and XFS");
+    let (volumes, one) = (&world.volumes, LocalVolume { file_system: "xfs".to_owned(), ..volume("one", 32, false) });
+    volumes.make(&one).await.unwrap();
+    volumes.mount(&one).await.unwrap();
+    shut_down(&volumes.mount_point("one"));
+
+    volumes.unmount_unused(|| Ok(BTreeSet::new())).await;
+    until_async("the device is freed", async || image::attached(volumes.place.path()).is_empty()).await;
+    fs::write(volumes.mount(&one).await.unwrap().path.join("row"), "1").unwrap();
+}
