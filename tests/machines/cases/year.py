@@ -68,6 +68,12 @@ def test_rules_excuse_only_the_announced_outage_of_the_database(_: Lab) -> None:
         assert broken_rules(record) == expected, (host, seconds)
 
 
+def test_failed_request_of_a_slow_client_counts_until_its_next_one(_: Lab) -> None:
+    failed = [request("web", second, "status 503") for second in (10, 12, 14)]
+    record = Record(Span(0, 100), requests=failed, seconds_per_request=2)
+    assert rules.seconds_down(record, STATELESS, record.span) == 6
+
+
 def test_rules_excuse_only_orders_between_a_named_backup_and_its_restore(_: Lab) -> None:
     record = Record(Span(0, 100), requests=[request(ORDERS, second) for second in (5, 15, 25)], restores=[Span(10, 20)])
     for stored, expected in ({5, 25}, []), ({25}, ["orders"]), ({5}, ["orders"]):

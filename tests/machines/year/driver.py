@@ -1,5 +1,6 @@
 """Runs the steps of a year, each until the cluster is healthy again."""
 
+import math
 import sys
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -11,7 +12,7 @@ from harness.fleet import WORKSTATION
 from harness.lab import Lab
 from harness.manifests import Object
 from harness.process import Failure, until
-from harness.shop import requesting
+from harness.shop import INTERVAL_SECONDS, requesting
 from harness.webhook import Webhook
 
 from . import health, leaks, pager, rules, setup, summary
@@ -32,7 +33,8 @@ SLOWNESS_OF_GUESTS = 3
 # Multiplies the client's interval and timeout. The machines share the host's processors, where a rollout can delay an
 # order, which starts four programs, by seconds.
 CLIENT_SLOWNESS = 2.5
-CLIENT_SLOWNESS_WITH_GUESTS = 5
+# An order keeps a guest busy for half a second. With one every second, it would never catch up after a resynchronization.
+CLIENT_SLOWNESS_WITH_GUESTS = 10
 TARGETS = *STATELESS, f"{ORDERS}/cgi-bin/order"
 
 
@@ -74,7 +76,8 @@ class Year:
         self._client = stack.enter_context(requesting(self._network, address, *TARGETS, slowness=client_slowness))
         self._inventory = leaks.Inventory.take(self._fleet)
 
-        self.record = Record(Span(time.monotonic()))
+        seconds_per_request = math.ceil(client_slowness * INTERVAL_SECONDS)
+        self.record = Record(Span(time.monotonic()), seconds_per_request=seconds_per_request)
         stack.enter_context(health.observing(workstation, self.record))
         parts = self._console, self._premises, self._fleet, self._shop, self._client
         self._operator = Operator(*parts, self.record)

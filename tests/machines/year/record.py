@@ -65,6 +65,8 @@ class Record:
     span: Span
     episodes: list[Episode] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
+    # The whole seconds between two requests to a host, and at least one. A failed request stands for that long.
+    seconds_per_request: int = 1
     observations: list[Observation] = field(default_factory=list)
     # As `Webhook.findings` returns them.
     notifications: list[Object] = field(default_factory=list)

@@ -68,12 +68,12 @@ def judge(record: Record) -> list[Violation]:
 
 def seconds_down(record: Record, hosts: tuple[str, ...], during: Span) -> int:
     """The seconds in which at least one request to these hosts failed, except while the shop was closed."""
-    seconds = set()
+    seconds: set[int] = set()
     for request in record.requests:
         if not request.error or request.host not in hosts or not during.contains(request.began):
             continue
         if not any(_overlaps(request, closure) for closure in record.closures):
-            seconds.add(int(request.began))
+            seconds.update(range(int(request.began), int(request.began) + record.seconds_per_request))
     return len(seconds)
 
 

@@ -22,8 +22,9 @@ spec:
           readinessProbe:
             exec:
               command: [pg_isready, -h, 127.0.0.1, -U, postgres]
-            periodSeconds: 5
-            timeoutSeconds: 5
+            # In an emulated machine, each probe takes a second of its only processor.
+            periodSeconds: {{ ternary 15 5 .Values.replicated }}
+            timeoutSeconds: {{ ternary 15 5 .Values.replicated }}
           resources:
             requests: {cpu: 200m, memory: 256Mi}
           volumeMounts:
@@ -53,8 +54,8 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
-        # A compressed year has a night every two minutes.
-        annotations: {backup.barque/schedule: "*/2 * * * *"}
+        # A compressed year has a night every two minutes. In an emulated machine, a backup alone takes almost one.
+        annotations: {backup.barque/schedule: "*/{{ ternary 10 2 .Values.replicated }} * * * *"}
       spec:
         accessModes: [ReadWriteOnce]
         {{- if .Values.replicated }}
