@@ -15,10 +15,12 @@ use tokio::task::JoinSet;
 
 /// How long one master may take to answer; a frozen one is shown as unreachable.
 const DEADLINE: Duration = Duration::from_millis(1_500);
-/// The same for a second attempt, if no master has answered in time. On an overloaded machine, all of them seem slow.
-const PATIENT_DEADLINE: Duration = Duration::from_secs(5);
 /// The same for a view that is refreshed all the time, which a frozen master must not delay.
 const QUICK_DEADLINE: Duration = Duration::from_millis(300);
+/// The same for a retry. The client's own limit for a new connection still applies.
+const RETRY_DEADLINE: Duration = Duration::from_secs(3);
+/// How often the masters are asked again while none answers in time. From an overloaded machine, all of them seem slow.
+const RETRIES_MAX: usize = 2;
 /// How long a master's own address is waited for once that master has answered at another one. Outside the masters' network,
 /// requests to their own addresses only time out.
 const OWN_ADDRESS_DEADLINE: Duration = Duration::from_millis(300);
@@ -36,6 +38,8 @@ pub const OTHER_EPOCH: &str = "rebuilt or restored";
 pub const OTHER_CLUSTER: &str = "belongs to another cluster";
 /// Part of the reason for a master that has not answered within the deadline.
 const TIMED_OUT: &str = "timed out";
+/// Part of the client's reason for a connection that took too long, such as "no TLS handshake within 2s".
+const CONNECTED_LATE: &str = " within ";
 
 /// A master's name where that is known, its address, and its status or the reason why there is none.
 pub type View = (Option<String>, Address, Result<Value, String>);
@@ -55,8 +59,7 @@ pub struct Survey {
 /// # Errors
 /// Only if the masters [refuse](refusal::is_refusal) the caller.
 pub async fn masters(client: &Client) -> Result<Vec<View>, client::Error> {
-    let first = masters_without_retry(client).await?;
-    if may_only_be_slow(&first) { masters_within(client, PATIENT_DEADLINE).await } else { Ok(first) }
+    with_retries(|deadline| masters_within(client, deadline), Vec::as_slice).await
 }
 
 /// As [`masters`], for a caller that allows for slow masters by itself.
@@ -64,7 +67,7 @@ pub async fn masters_without_retry(client: &Client) -> Result<Vec<View>, client:
     masters_within(client, DEADLINE).await
 }
 
-/// As [`masters`], but waits for slow masters only if no other answers, and then less long.
+/// As [`masters_without_retry`], but waits for slow masters only if no other answers.
 pub async fn masters_quickly(client: &Client) -> Result<Vec<View>, client::Error> {
     let quick = masters_within(client, QUICK_DEADLINE).await?;
     if answers(&quick).next().is_some() { Ok(quick) } else { masters_without_retry(client).await }
@@ -76,20 +79,35 @@ async fn masters_within(client: &Client, deadline: Duration) -> Result<Vec<View>
 
 /// As [`masters`], and also looks for other clusters at the kubeconfig's addresses and those of former masters.
 pub async fn survey(client: &Client) -> Result<Survey, client::Error> {
-    let first = survey_within(client, DEADLINE).await?;
-    if may_only_be_slow(&first.masters) { survey_within(client, PATIENT_DEADLINE).await } else { Ok(first) }
+    with_retries(|deadline| survey_within(client, deadline), |survey| &survey.masters).await
 }
 
-/// As [`survey`], but waits for slow masters only if no other answers, and then less long.
+/// As [`survey`], but makes no retries, and waits for slow masters only if no other answers.
 pub async fn survey_quickly(client: &Client) -> Result<Survey, client::Error> {
     let quick = survey_within(client, QUICK_DEADLINE).await?;
     if answers(&quick.masters).next().is_some() { Ok(quick) } else { survey_within(client, DEADLINE).await }
 }
 
+/// Calls `attempt` with a deadline, and again while the masters in its result may only be slow.
+async fn with_retries<T, F>(attempt: impl Fn(Duration) -> F, masters: fn(&T) -> &[View]) -> Result<T, client::Error>
+where
+    F: Future<Output = Result<T, client::Error>>,
+{
+    let mut result = attempt(DEADLINE).await?;
+    for _ in 0..RETRIES_MAX {
+        if !may_only_be_slow(masters(&result)) {
+            break;
+        }
+        result = attempt(RETRY_DEADLINE).await?;
+    }
+    Ok(result)
+}
+
 /// Whether no master has answered, but one might with more time.
 fn may_only_be_slow(views: &[View]) -> bool {
-    let has_timed_out = |(_, _, view): &View| view.as_ref().is_err_and(|reason| reason.contains(TIMED_OUT));
-    answers(views).next().is_none() && views.iter().any(has_timed_out)
+    let mut reasons = views.iter().filter_map(|(_, _, view)| view.as_ref().err());
+    answers(views).next().is_none()
+        && reasons.any(|reason| reason.contains(TIMED_OUT) || reason.contains(CONNECTED_LATE))
 }
 
 async fn survey_within(client: &Client, deadline: Duration) -> Result<Survey, client::Error> {
@@ -121,12 +139,18 @@ impl Survey {
 
 /// The views of the masters at known addresses.
 pub async fn named(client: &Client, masters: Vec<(Option<String>, Address)>) -> Result<Survey, client::Error> {
-    let (mut views, mut refusal) = ask(client, masters.clone(), DEADLINE, &[]).await;
-    if may_only_be_slow(&views) {
-        (views, refusal) = ask(client, masters, PATIENT_DEADLINE, &[]).await;
-    }
+    let masters = with_retries(|deadline| named_within(client, masters.clone(), deadline), Vec::as_slice).await?;
+    Ok(Survey { masters, others: Vec::new() })
+}
+
+async fn named_within(
+    client: &Client,
+    masters: Vec<(Option<String>, Address)>,
+    deadline: Duration,
+) -> Result<Vec<View>, client::Error> {
+    let (mut views, refusal) = ask(client, masters, deadline, &[]).await;
     reject_foreign(&mut views, &client.epoch().get());
-    Ok(Survey { masters: unless_refused(views, refusal)?, others: Vec::new() })
+    unless_refused(views, refusal)
 }
 
 async fn discover(client: &Client, with_former: bool, deadline: Duration) -> Result<Vec<View>, client::Error> {

@@ -145,8 +145,8 @@ fn slow_master_is_not_taken_for_a_stopped_one() {
     master.signal(Signal::SIGSTOP);
     let output = std::thread::scope(|scope| {
         scope.spawn(|| {
-            // The master is this slow, which exceeds the first deadline of `status`.
-            std::thread::sleep(Duration::from_millis(2_500));
+            // The master is this slow, so only the last of the three attempts of `status` reaches it.
+            std::thread::sleep(Duration::from_secs(4));
             master.signal(Signal::SIGCONT);
         });
         machine.command(BARQUE).args(["status", "--kubeconfig", "kubeconfig", "-o", "json"]).output().unwrap()
