@@ -362,8 +362,11 @@ impl LocalVolumes {
             && is_mounted(&self.mount_point(name))
     }
 
-    /// What somebody has done to the file of a volume, for its users.
+    /// What has happened to the file of a volume or to its disk, for its users.
     pub fn damage(&self, volume: &LocalVolume) -> Option<String> {
+        if let Err(failure) = self.place.check_readable() {
+            return Some(failure);
+        }
         let image = self.image(&volume.name);
         if self.is_only_mounted(&volume.name) {
             return Some(format!(
@@ -529,10 +532,14 @@ pub(crate) fn is_device_of(device: &Path, volume: &str) -> bool {
     Path::new(file.trim_end()).file_name().is_some_and(|file| *file == *format!("{volume}.img"))
 }
 
+/// A folder's path without links, as the kernel's list of mounts has it.
+fn as_listed(folder: &Path) -> PathBuf {
+    folder.canonicalize().unwrap_or_else(|_| folder.to_owned())
+}
+
 /// The names of the mounted volumes in a folder. They come from the kernel's list, because a failed disk cannot be read.
 fn mounted_volumes(folder: &Path) -> io::Result<BTreeSet<String>> {
-    // The kernel lists paths without links.
-    let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    let folder = as_listed(folder);
     let points = mounts_below(&folder)?.into_iter().filter(|point| point.parent() == Some(&folder));
     let names = points.filter_map(|point| Some(point.file_name()?.to_string_lossy().into_owned()));
     Ok(names.filter(|name| !OTHERS.contains(&name.as_str())).collect())

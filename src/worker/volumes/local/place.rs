@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
+
 /// A file in a folder on another disk, by which that disk is recognized.
 const MARKER: &str = ".barque-volumes";
 
@@ -53,11 +55,23 @@ impl Place {
         &self.data_dir
     }
 
+    /// Fails if the folder's file system has shut down, as XFS does after an I/O error. All files then seem to be missing.
+    pub fn check_readable(&self) -> Result<(), String> {
+        match fs::metadata(&self.path) {
+            Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => Err(format!(
+                "the disk of the volumes directory {} has failed ({error}): `dmesg` on the node shows its errors",
+                self.path.display()
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether the folder can be used now.
     ///
     /// # Errors
-    /// When its disk is missing.
+    /// When its disk is missing, or has failed.
     pub fn check(&self) -> Result<(), String> {
+        self.check_readable()?;
         if !self.is_marked || self.path.join(MARKER).is_file() {
             return Ok(());
         }

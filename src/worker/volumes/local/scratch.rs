@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::image;
 use super::mapper::Mapped;
+use crate::mounts::mounts_below;
 use crate::mounts::tmpfs::unmount;
 
 /// The directory among the volumes that has all scratch directories.
@@ -61,6 +62,9 @@ impl Scratch {
 
 /// Removes the scratch directories that an agent has left.
 pub(super) fn remove_all(volumes: &Path) -> io::Result<()> {
+    // On a failed disk the directories cannot be read, but their mounts would keep the disk busy.
+    let folder = super::as_listed(volumes).join(FOLDER);
+    mounts_below(&folder)?.iter().filter(|point| point.ends_with(MOUNT)).try_for_each(|point| unmount(point))?;
     fs::read_dir(volumes.join(FOLDER)).into_iter().flatten().try_for_each(|entry| remove(&entry?.path()))
 }
 

@@ -202,14 +202,26 @@ async fn volumes_on_a_failed_disk_are_unmounted() {
         volumes.make(&volume(name, 32, true)).await.unwrap();
         volumes.mount(&volume(name, 32, true)).await.unwrap();
     }
+    let of_backup = Scratch::create(volumes.place.path()).unwrap().mount_point();
+    crate::mounts::tmpfs::mount_at(&of_backup, "size=1m").unwrap();
     shut_down(&disk.point);
-    assert_eq!(volumes.damage(&volume("one", 32, true)).filter(|text| text.contains("was deleted")), None);
 
-    let mounted = || crate::mounts::mounts_below(volumes.place.path()).unwrap();
+    let mounted = || mounts_below(volumes.place.path()).unwrap();
     volumes.unmount_unused(|| Ok(["two".to_owned()].into())).await;
-    assert_eq!(mounted(), [volumes.mount_point("two")]);
+    assert_eq!(mounted(), [volumes.mount_point("two"), of_backup]);
     unmount_all(volumes.place.path()).unwrap();
     assert_eq!(mounted(), [] as [PathBuf; 0]);
+}
+
+#[tokio::test]
+async fn failed_disk_is_not_reported_as_missing_data() {
+    require!(let Some((world, disk)) = on_small_disk().await, "root, loop devices and XFS");
+    let (volumes, one) = (&world.volumes, volume("one", 32, true));
+    volumes.make(&one).await.unwrap();
+    shut_down(&disk.point);
+    let refused = volumes.mount(&one).await.unwrap_err();
+    assert!(refused.contains("has failed (Input/output error"), "{refused}");
+    assert_eq!(volumes.damage(&one), Some(refused));
 }
 
 #[tokio::test]
