@@ -33,8 +33,8 @@ SLOWNESS_OF_GUESTS = 3
 # Multiplies the client's interval and timeout. The machines share the host's processors, where a rollout can delay an
 # order, which starts four programs, by seconds.
 CLIENT_SLOWNESS = 2.5
-# An order keeps a guest busy for half a second. With one every second, it would never catch up after a resynchronization.
-CLIENT_SLOWNESS_WITH_GUESTS = 10
+# An order keeps a guest busy for up to two seconds. A guest without a reserve misses its failover lease.
+CLIENT_SLOWNESS_WITH_GUESTS = 20
 TARGETS = *STATELESS, f"{ORDERS}/cgi-bin/order"
 
 

@@ -13,6 +13,7 @@ from harness.manifests import Object
 from harness.process import Cancelled, Failure
 from harness.shop import Client
 
+from . import pager
 from .record import Observation, Record, Violation
 from .shop import DATABASE_TAINT
 
@@ -63,7 +64,10 @@ def observing(workstation: Machine, record: Record) -> Iterator[None]:
 
 def assert_healthy(fleet: Fleet, client: Client, tolerated_codes: set[str]) -> None:
     since = time.monotonic() - QUIET_SECONDS
-    failed = [request for request in client.requests()[-100:] if request.error and request.ended > since]
+    requests = client.requests()
+    failed = [request for request in requests[-100:] if request.error and request.ended > since]
+    # Orders to a guest can be further apart than the quiet time.
+    failed += pager.failing_orders(requests)
     assert not failed, f"requests fail: {failed[-1]}"
 
     problems = []

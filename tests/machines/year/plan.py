@@ -86,10 +86,11 @@ SHORT_YEAR = [
     Step(Event.LOST_SITE),
 ]
 YEAR_IN_GUESTS = [
+    # The guests have only the backup of the installation. A later restore would excuse the orders that other events lose.
+    Step(Event.DROPPED_TABLE),
     Step(Event.RELEASE),
     Step(Event.DEAD_DISK),
     Step(Event.REBOOTS),
-    Step(Event.DROPPED_TABLE),
     Step(Event.DEAD_MACHINE, has_release=True),
 ]
 

@@ -25,7 +25,7 @@ NOTIFIED_AFTER_SECONDS = 120
 HEARTBEAT_SECONDS = 60
 # A finding waits a minute to be sent, and messages are a minute apart.
 NOTIFICATION_DELAY_SECONDS = 120
-# Failed requests that are further apart belong to different outages.
+# Failed requests that are further apart belong to different outages. A slower client multiplies it.
 OUTAGE_GAP_SECONDS = 3
 
 # The subject of these codes is a machine.
@@ -84,10 +84,11 @@ def _overlaps(request: Request, span: Span) -> bool:
 def outages(record: Record, host: str) -> list[Span]:
     """The periods in which requests to a host began and failed."""
     spans: list[Span] = []
+    gap = OUTAGE_GAP_SECONDS * record.seconds_per_request
     for request in record.requests:
         if request.host != host or not request.error:
             continue
-        if not spans or request.began > spans[-1].end + OUTAGE_GAP_SECONDS:
+        if not spans or request.began > spans[-1].end + gap:
             spans.append(Span(request.began))
         spans[-1].end = request.began
     return spans

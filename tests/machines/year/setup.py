@@ -24,6 +24,8 @@ MASTER_SETTINGS = "stateMibMax: 256"
 MASTER_SETTINGS_FOR_GUESTS = "timers: {nodeGraceMs: 10000}"
 # Nodes would keep a removed image for ten minutes, which is two months of this year.
 NODE_SETTINGS = "imageCleanup: {minAgeSeconds: 10}"
+# A sixth of this applies while the database writes. At 6 MiB a second, a synchronization takes a guest's whole processor.
+NODE_SETTINGS_FOR_GUESTS = "replicas: {syncRate: 12Mi}"
 # Releases follow each other too quickly for the five minutes of the checklist.
 PROVEN_AFTER = "30s"
 CHECKLIST = "start/production.md"
@@ -39,6 +41,7 @@ def prepare(console: Console, fleet: Fleet, machine: Machine) -> None:
     console.run("barque doctor --live-restore", on=machine)
     if isinstance(machine, Guest):
         add_disk(machine, VOLUMES)
+        machine.run(f"echo '{NODE_SETTINGS_FOR_GUESTS}' >>/etc/barque/node.yaml")
         console.run(f"kubectl taint node {machine.name} {DATABASE_TAINT}:NoSchedule")
     _configure(machine, "node", NODE_SETTINGS)
     if machine in fleet.masters:
@@ -85,6 +88,9 @@ def form_cluster(console: Console, premises: Premises, has_guests: bool) -> Flee
 def open_shop(console: Console, fleet: Fleet, shop: Shop, store_url: str, without: Feature | None) -> None:
     workstation = console.workstation
     with_images([workstation])
+    if shop.is_replicated:
+        # A guest that fetched this image during the volume's first synchronization would miss its failover lease.
+        with_images(fleet.workers, (POSTGRES,))
     console.run(f"barque image import {POSTGRES} {TRAEFIK}")
     pool = {"apiVersion": "network.barque/v1", "kind": "AddressPool", "metadata": {"name": "lan"}}
     fleet.apply(pool | {"spec": {"addresses": [f"{workstation.network.address(SHOP_ADDRESS)}/32"]}})

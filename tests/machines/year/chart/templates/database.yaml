@@ -19,12 +19,21 @@ spec:
             - |
               [ -s /data/shop/PG_VERSION ] || initdb --pgdata /data/shop --auth trust --no-locale
               exec postgres -D /data/shop -c jit=off -c unix_socket_directories=/tmp -c max_wal_size=64MB -c min_wal_size=32MB
+          {{- if .Values.replicated }}
+          # In an emulated machine each probe takes seconds, so they end once the database has started.
+          startupProbe:
+            exec:
+              command: [pg_isready, -h, 127.0.0.1, -U, postgres]
+            periodSeconds: 15
+            timeoutSeconds: 15
+            failureThreshold: 40
+          {{- else }}
           readinessProbe:
             exec:
               command: [pg_isready, -h, 127.0.0.1, -U, postgres]
-            # In an emulated machine, each probe takes a second of its only processor.
-            periodSeconds: {{ ternary 15 5 .Values.replicated }}
-            timeoutSeconds: {{ ternary 15 5 .Values.replicated }}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          {{- end }}
           resources:
             requests: {cpu: 200m, memory: 256Mi}
           volumeMounts:
@@ -54,8 +63,10 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
-        # A compressed year has a night every two minutes. In an emulated machine, a backup alone takes almost one.
-        annotations: {backup.barque/schedule: "*/{{ ternary 10 2 .Values.replicated }} * * * *"}
+        {{- if not .Values.replicated }}
+        # A compressed year has a night every two minutes. An emulated machine would need half of that for its backup.
+        annotations: {backup.barque/schedule: "*/2 * * * *"}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- if .Values.replicated }}

@@ -27,6 +27,8 @@ spec:
           image: {{ $.Values.image | quote }}
           command: [sh, /scripts/serve.sh]
           env:
+            - name: DATABASE_TIMEOUT_SECONDS
+              value: {{ ternary 35 10 $.Values.replicated | quote }}
             - name: TOKEN
               valueFrom:
                 secretKeyRef: {name: {{ $.Values.secretName }}, key: token}
