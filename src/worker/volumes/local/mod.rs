@@ -362,7 +362,7 @@ impl LocalVolumes {
             && is_mounted(&self.mount_point(name))
     }
 
-    /// What has happened to the file of a volume or to its disk, for its users.
+    /// Describes a fault of a volume's file or of its disk, for the volume's users.
     pub fn damage(&self, volume: &LocalVolume) -> Option<String> {
         if let Err(failure) = self.place.check_readable() {
             return Some(failure);

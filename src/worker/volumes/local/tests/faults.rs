@@ -216,7 +216,8 @@ async fn volumes_on_a_failed_disk_are_unmounted() {
 #[tokio::test]
 async fn failed_disk_is_not_reported_as_missing_data() {
     require!(let Some((world, disk)) = on_small_disk().await, "root, loop devices and XFS");
-    let (volumes, one) = (&world.volumes, volume("one", 32, true));
+    let volumes = &world.volumes;
+    let one = volume("one", 32, true);
     volumes.make(&one).await.unwrap();
     shut_down(&disk.point);
     let refused = volumes.mount(&one).await.unwrap_err();
@@ -227,7 +228,8 @@ async fn failed_disk_is_not_reported_as_missing_data() {
 #[tokio::test]
 async fn volume_whose_own_file_system_has_failed_works_again_for_the_next_pod() {
     require!(let Some((world, _disk)) = on_small_disk().await, "root, loop devices and XFS");
-    let (volumes, one) = (&world.volumes, LocalVolume { file_system: "xfs".to_owned(), ..volume("one", 32, false) });
+    let volumes = &world.volumes;
+    let one = LocalVolume { file_system: "xfs".to_owned(), ..volume("one", 32, false) };
     volumes.make(&one).await.unwrap();
     volumes.mount(&one).await.unwrap();
     shut_down(&volumes.mount_point("one"));
