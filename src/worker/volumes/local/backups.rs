@@ -58,7 +58,9 @@ impl LocalVolumes {
     /// Cleans up after an agent that died during a backup or a restore.
     pub async fn recover_from_backups(&self) -> Result<(), BackupError> {
         let scratches = fs::read_dir(self.place.path().join(scratch::FOLDER));
-        if !scratches.is_ok_and(|mut entries| entries.next().is_some()) {
+        let has_scratches = scratches.is_ok_and(|mut entries| entries.next().is_some());
+        // A failed disk lists no directories, but may still have their mounts.
+        if !has_scratches && self.place.check_readable().is_ok() {
             return Ok(());
         }
 

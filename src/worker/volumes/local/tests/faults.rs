@@ -209,6 +209,8 @@ async fn volumes_on_a_failed_disk_are_unmounted() {
     let mounted = || mounts_below(volumes.place.path()).unwrap();
     volumes.unmount_unused(|| Ok(["two".to_owned()].into())).await;
     assert_eq!(mounted(), [volumes.mount_point("two"), of_backup]);
+    volumes.recover_from_backups().await.unwrap();
+    assert_eq!(mounted(), [volumes.mount_point("two")]);
     unmount_all(volumes.place.path()).unwrap();
     assert_eq!(mounted(), [] as [PathBuf; 0]);
 }
