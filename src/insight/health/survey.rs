@@ -384,6 +384,7 @@ mod tests {
     fn masters_get_more_time_only_if_none_has_answered_and_one_has_timed_out() {
         let slow = at(1, Err("https://127.0.0.1:1: timed out"));
         assert!(may_only_be_slow(&[slow.clone(), at(2, Err("refused"))]));
+        assert!(may_only_be_slow(&[at(1, Err("https://127.0.0.1:1: no TLS handshake within 2s"))]));
         assert!(!may_only_be_slow(&[slow, at(2, Ok(view(2, "leader")))]));
         assert!(!may_only_be_slow(&[at(1, Err("refused")), at(2, Err("refused"))]));
     }
