@@ -81,6 +81,20 @@ def test_rules_excuse_only_orders_between_a_named_backup_and_its_restore(_: Lab)
         assert broken_rules(record) == expected, stored
 
 
+def test_rules_want_a_recent_backup_unless_the_store_was_away(_: Lab) -> None:
+    record = Record(Span(0, 1200), restores=[Span(100, 1100)], heartbeats=[300, 600, 900])
+    assert broken_rules(record) == ["orders"]
+    record.episodes = [Episode(Event.STORE_AWAY, Span(0, 500))]
+    assert broken_rules(record) == []
+
+
+def test_rules_want_heartbeats_unless_the_site_is_lost(_: Lab) -> None:
+    record = Record(Span(0, 600), heartbeats=[60, 120])
+    assert broken_rules(record) == ["truthful"]
+    record.episodes = [Episode(Event.LOST_SITE, Span(150, 600))]
+    assert broken_rules(record) == []
+
+
 def test_rules_want_a_true_notification_of_each_lasting_critical_finding(_: Lab) -> None:
     full = {"severity": "critical", "code": "disk-full", "subject": "m1"}
     record = Record(Span(0, 300), [Episode(Event.FULL_DISK, Span(0, 300), victims=["m1"])])
@@ -103,7 +117,7 @@ def test_rules_want_a_true_notification_of_each_lasting_critical_finding(_: Lab)
 
 
 def test_rules_count_no_outage_while_all_machines_are_off(_: Lab) -> None:
-    record = Record(Span(0, 400), [Episode(Event.POWER_CUT, Span(0, 400))])
+    record = Record(Span(0, 400), [Episode(Event.POWER_CUT, Span(0, 400))], heartbeats=[200])
     record.requests = [request("web", second, "TimeoutError") for second in range(400)]
     assert broken_rules(record) == ["outage"]
     record.closures = [Span(0, 150)]

@@ -78,6 +78,7 @@ class Year:
 
         seconds_per_request = math.ceil(client_slowness * INTERVAL_SECONDS)
         self.record = Record(Span(time.monotonic()), seconds_per_request=seconds_per_request)
+        self.record.has_frequent_backups = not plan.has_guests
         stack.enter_context(health.observing(workstation, self.record))
         parts = self._console, self._premises, self._fleet, self._shop, self._client
         self._operator = Operator(*parts, self.record)
@@ -90,7 +91,7 @@ class Year:
         last_step_without_store = None
         for index, step in enumerate(steps):
             if step.event is Event.LOST_SITE:
-                self._look_for_leaks()
+                self._inspect()
             title = step.event.title + (", with a release" if step.has_release else "")
             print(f"[{index + 1:2}/{len(steps)}] {title} ... ", end="", file=sys.stderr, flush=True)
             episode = self._begin(step.event)
@@ -104,11 +105,12 @@ class Year:
                 self._live_through(episode, step.has_release)
                 print(self._summary(episode), file=sys.stderr, flush=True)
             if absence_of_store and index == last_step_without_store:
+                self._await_failed_backup()
                 self._premises.set_store_reachable(True)
                 self._tolerated_codes -= rules.TRUE_CODES[Event.STORE_AWAY]
                 with self._console.during(absence_of_store):
                     self._await_health(absence_of_store)
-        self._look_for_leaks()
+        self._inspect()
         # An order that ends later could be missing from the list.
         self.record.span.end = time.monotonic()
         self.record.stored_orders = self._shop.stored_orders()
@@ -187,6 +189,25 @@ class Year:
         # Reboots would hide at the end what processes have gathered.
         for text in leaks.grown_processes(self._fleet, self._inventory):
             self.record.violations.append(Violation("leaks", f"{text}, after the event {episode.event.title}"))
+
+    def _await_failed_backup(self) -> None:
+        """The store stays away until Barque has noticed it."""
+
+        def is_noticed() -> bool:
+            codes = {finding["code"] for finding in health.findings(self._fleet.admin)}
+            return not codes.isdisjoint(rules.TRUE_CODES[Event.STORE_AWAY])
+
+        until("a finding about the absent store", is_noticed, timeout=RECOVERY_SECONDS_MAX, every=2)
+
+    def _inspect(self) -> None:
+        """Runs the checks that would take too long after each event."""
+
+        def chart_works() -> bool:
+            health.assert_chart_works(self._fleet)
+            return True
+
+        until("all parts of the chart to work", chart_works, timeout=180, every=5)
+        self._look_for_leaks()
 
     def _look_for_leaks(self) -> None:
         """What a short-lived pod has left goes away by itself, so only what stays counts."""

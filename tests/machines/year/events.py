@@ -1,6 +1,8 @@
 """Causes each kind of event. A method returns once the event has happened; the recovery is not its business."""
 
+import json
 import random
+import re
 import time
 from collections.abc import Callable
 
@@ -66,11 +68,13 @@ class Events:
             Event.KEY_ROTATION: self._rotate_keys,
             Event.COLLEAGUE_LEAVES: self._remove_colleague,
             Event.CRASHING_RELEASE: self._release_crashing_image,
-            Event.UNREADY_RELEASE: lambda: self._fail_pipeline(f"image={self._shop.import_image('never-ready')}"),
-            Event.MISSING_IMAGE: lambda: self._fail_pipeline("image=shop:mistyped"),
-            Event.MISSING_SECRET: lambda: self._fail_pipeline(f"image={self._shop.good_image}", "secretName=mistyped"),
+            Event.UNREADY_RELEASE: lambda: self._fail_pipeline("not.ready", self._shop.import_image("never-ready")),
+            Event.MISSING_IMAGE: lambda: self._fail_pipeline("image.?pull", "shop:mistyped"),
+            Event.MISSING_SECRET: lambda: self._fail_pipeline(
+                "config(error|-missing)", self._shop.good_image, "secretName=mistyped"
+            ),
             Event.BAD_UPGRADE: self._upgrade_to_bad_release,
-            Event.RUNAWAY: lambda: self._fail_pipeline(f"image={self._shop.good_image}", "webReplicas=10000"),
+            Event.RUNAWAY: lambda: self._fail_pipeline("quota", self._shop.good_image, "webReplicas=10000"),
             Event.DELETED_NAMESPACE: self._delete_namespace,
             Event.DROPPED_TABLE: self._drop_table,
             Event.DEAD_MACHINE: lambda: self._kill_machine(episode),
@@ -160,12 +164,16 @@ class Events:
         except Failure:
             raise Broken("rollback", f"A crashing release still runs after {ROLLBACK_SECONDS_MAX} s.") from None
 
-    def _fail_pipeline(self, *values: str) -> None:
-        """The author of the release sees the failure, so no operator has to be called."""
-        result = self._shop.deploy(*values)
-        assert result.status != 0, f"the release with {values} has succeeded"
-        if not self._operator.take_release_back():
-            raise Broken("advice", "A release has failed, and `barque why` finds no cause.")
+    def _fail_pipeline(self, cause: str, image: str, *values: str) -> None:
+        """The author of the release sees the failure, so no operator has to be called.
+
+        `cause` is a pattern that the explanation has to contain, before or after an automatic rollback.
+        """
+        result = self._shop.deploy(f"image={image}", *values)
+        assert result.status != 0, f"the release of {image} with {values} has succeeded"
+        explanation = json.dumps(self._operator.take_release_back())
+        if not re.search(cause, explanation, re.IGNORECASE):
+            raise Broken("advice", f"A release has failed, and `barque why` does not say {cause!r}: {explanation}")
 
     def _delete_namespace(self) -> None:
         closure = Span(time.monotonic())

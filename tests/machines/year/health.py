@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 
 from harness.cluster import is_ready
 from harness.fleet import Fleet
@@ -20,6 +21,10 @@ from .shop import DATABASE_TAINT
 OBSERVATION_SECONDS = 5
 # The shop has recovered once no request has failed for this long.
 QUIET_SECONDS = 3
+# The CronJob runs every minute.
+REPORT_AGE_SECONDS_MAX = 120
+# The autoscaler's minimum. The Deployment names no number itself.
+API_REPLICAS_MIN = 3
 
 
 def parse_findings(status: str) -> list[Object]:
@@ -84,6 +89,22 @@ def assert_healthy(fleet: Fleet, client: Client, tolerated_codes: set[str]) -> N
         assert volume["health"] in ("Local", "InSync"), volume
     moves = fleet.admin.out("barque rebalance --dry-run")
     assert "No pod needs to move" in moves, moves
+
+
+def assert_chart_works(fleet: Fleet) -> None:
+    """Checks the parts of the chart whose failure no request of the client shows."""
+    last_report = fleet.get("cronjob report")["status"].get("lastSuccessfulTime")
+    assert last_report, "the CronJob has never succeeded"
+    age = time.time() - datetime.strptime(last_report, "%Y-%m-%dT%H:%M:%S%z").timestamp()
+    assert age < REPORT_AGE_SECONDS_MAX, f"the CronJob last succeeded at {last_report}"
+
+    replicas = fleet.get("deployment api")["spec"]["replicas"]
+    assert replicas >= API_REPLICAS_MIN, f"the autoscaler leaves api with {replicas} replica(s)"
+
+    # The database's server has no index page, so any answer is a 404.
+    for app, expected in ("api", "404 Not Found"), ("web", "timed out"):
+        answer = fleet.exec(f"deployment/{app}", "wget -T 5 -qO- http://db:8080/", check=False).output
+        assert expected in answer, f"the policies give {app} this answer from the database: {answer}"
 
 
 def _takes_pods(node: Object) -> bool:

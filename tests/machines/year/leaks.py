@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from harness.fleet import Fleet
 from harness.machine import Machine
 
+from .shop import IMAGES_KEPT
+
 UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 # The name of a volume, or the uid of a pod. A restored volume's name has a suffix.
 OWNER = rf"pvc-{UID}(?:-[0-9a-z]{{8}})?|{UID}"
@@ -17,6 +19,8 @@ CLUSTER_DIRECTORY = f"/run/barque/{UID}"
 IMAGES = "docker images --quiet --no-trunc | sort -u | xargs docker inspect --format '{{.Id}} {{.Config.Env}}'"
 RULES = """nft --stateless list ruleset
 for router in $(ip netns list | cut -d' ' -f1); do ip netns exec $router nft --stateless list ruleset; done"""
+# The record of packets that policies have dropped. Its entries expire after five minutes.
+DROPS = r"set \w+-drops-\w+ \{[^{}]*(\{[^}]*\})?"
 MEMORY = """for unit in barque-master barque-node; do
     pid=$(systemctl show -P MainPID $unit)
     [ $pid = 0 ] || echo $unit $(grep RssAnon /proc/$pid/status)
@@ -25,6 +29,8 @@ done"""
 UNCOUNTED = {"Event", "Pod", "PodMetrics", "NodeMetrics"}
 # Objects that histories of releases and Jobs may add.
 HISTORIES = {"ReplicaSet": 8, "Secret": 5, "Job": 3}
+# Besides the images that the pipeline keeps: those of bad releases, and those that a rollback may need.
+RELEASES_MAX = IMAGES_KEPT + 5
 # A master fills 64 MiB of RocksDB's write buffers, and keeps recent log entries, the history and the journal.
 MEMORY_GROWTH_MIB_MAX = {"barque-master": 128, "barque-node": 32}
 
@@ -84,6 +90,8 @@ def find(fleet: Fleet, start: Inventory) -> list[str]:
     addresses = {pod["status"].get("podIP") for pod in pods}
     addresses |= {service["spec"]["clusterIP"] for service in fleet.items("services -A")}
     releases = set(re.findall(r"shop:(\d+)", fleet.admin.out("barque image list")))
+    if len(releases) > RELEASES_MAX:
+        leaks.append(f"the cluster has the images of {len(releases)} releases")
     for machine in fleet.nodes:
         leaks += [f"{machine.name} has {leak}" for leak in _on_machine(machine, owners, addresses, releases)]
     return leaks
@@ -100,7 +108,7 @@ def _on_machine(machine: Machine, owners: set[str], addresses: set[str], release
         leaks.append(f"the image of release {release}")
     if "-former" in machine.out("nft list tables"):
         leaks.append("rules for the former holder of a floating address")
-    for address in set(re.findall(ADDRESS, machine.out(RULES))) - addresses:
+    for address in set(re.findall(ADDRESS, re.sub(DROPS, "", machine.out(RULES)))) - addresses:
         # A node has the first and the last addresses of its pod range.
         if address.startswith("10.") and not address.endswith((".0", ".1", ".254", ".255")):
             leaks.append(f"a rule for {address}")

@@ -51,21 +51,20 @@ class Operator:
                 raise Broken("advice", f"The remedy of {finding['code']} has failed: {error}") from error
         self._look_at_failing_orders()
 
-    def take_release_back(self, why: str = f"barque why -n {NAMESPACE}") -> bool:
+    def take_release_back(self, why: str = f"barque why -n {NAMESPACE}") -> list[Object]:
         """Asks why a release fails. Runs the printed command that takes it back, or else corrects the mistake.
 
-        Returns whether Barque has named a cause.
+        Returns the causes that Barque has named. Without any, it changes nothing.
         """
-        findings = json.loads(self._console.attempt(f"{why} -o json").stdout)["findings"]
-        if not findings:
-            return False
+        findings: list[Object] = json.loads(self._console.attempt(f"{why} -o json").stdout)["findings"]
         for finding in findings:
             command = finding["command"] or ""
             if finding["commandFixes"] or command.startswith("helm rollback"):
                 self._console.run(command)
-                return True
-        self._shop.return_to_good_release()
-        return True
+                return findings
+        if findings:
+            self._shop.return_to_good_release()
+        return findings
 
     def _deal_with(self, finding: Object) -> bool:
         """Returns whether there was something to do. A machine that others are repairing is waited for."""
@@ -80,13 +79,12 @@ class Operator:
                 self._console.run(f"{printed(finding['remedy'], 'du ')} {DISK}", on=machine)
                 self._premises.clean_disk(machine)
             case "volume-degraded" if named := [it for it in self._premises.dead_disks if it in finding["message"]]:
-                self._console.note(f"The disk of {named[0]} is replaced")
-                self._premises.replace_disk(self._fleet.machine(named[0]))
+                self._replace_disk(self._fleet.machine(named[0]))
             case "node-disk-pressure" if "systemctl restart" in finding["remedy"]:
                 self._console.run(printed(finding["remedy"], "systemctl restart"), on=self._fleet.machine(subject))
             case "workload-rolled-back" | "workload-not-rolled-back":
                 # The finding can outlast its cause by seconds.
-                return self.take_release_back(printed(finding["remedy"], "barque why"))
+                return bool(self.take_release_back(printed(finding["remedy"], "barque why")))
             case "replicas-share-node":
                 self._console.run(printed(finding["remedy"], "barque rebalance"))
             case "store-backup-failed" if self._premises.is_store_reachable and not self._premises.faults():
@@ -144,11 +142,17 @@ class Operator:
             setup.add_nodes(self._console, self._fleet, [machine])
         setup.prepare(self._console, self._fleet, machine)
 
+    def _replace_disk(self, machine: Machine) -> None:
+        command = documented(MACHINES, "Replace a disk of volumes", "systemctl poweroff")
+        # The shutdown may end the command before it returns.
+        self._premises.replace_disk(machine, lambda: self._console.attempt(command, on=machine))
+
     def _delete_retained_volumes(self) -> None:
         """The restore of a lost node keeps its volumes, in case the disk comes back."""
+        delete = documented(RESTORE, "Restore the claims of a lost node", "kubectl delete pv")
         for volume in self._fleet.items("pv"):
             if volume["status"]["phase"] == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain":
-                self._console.run(f"kubectl delete pv {volume['metadata']['name']} --wait=false")
+                self._console.run(delete.replace("NAME", volume["metadata"]["name"]))
 
     def _is_site_lost(self) -> bool:
         return all(machine.name in self._premises.destroyed for machine in self._fleet.nodes)

@@ -9,7 +9,6 @@ from harness import s3
 from harness.guest import Guest
 from harness.machine import Machine
 from harness.process import until
-from harness.replicas import VOLUMES
 from harness.site import Site, on_each
 
 DISK = "/var/lib/barque"
@@ -19,12 +18,6 @@ FORMAT_DISK = f"truncate --size 6G {DISK_IMAGE}; mkfs.xfs -q {DISK_IMAGE}"
 # Every read and write is then beyond the end of the device.
 KILL_DISK = f"""truncate --size 0 {DISK_IMAGE}
 losetup --set-capacity $(losetup --noheadings --output NAME --associated {DISK_IMAGE})"""
-REPLACE_DISK = f"""systemctl stop barque-node
-umount --recursive {VOLUMES}
-rm {DISK_IMAGE}
-{FORMAT_DISK}
-mount {VOLUMES}
-systemctl start barque-node"""
 FILLER = f"{DISK}/forgotten/core"
 # Below the reserve of a master, which goes on running.
 FREE_MIB_OF_A_FULL_DISK = 300
@@ -97,9 +90,12 @@ class Premises:
         machine.run(KILL_DISK)
         self.dead_disks.add(machine.name)
 
-    def replace_disk(self, machine: Machine) -> None:
-        until("DRBD to release the disk", lambda: not machine.succeeds("grep cs: /proc/drbd"), every=2)
-        machine.run(REPLACE_DISK, timeout=600)
+    def replace_disk(self, machine: Machine, shut_down: Callable[[], object]) -> None:
+        """The disk is a file of the machine, so the new one is made first. The dead one stays mounted until the end."""
+        machine.run(f"rm {DISK_IMAGE}; {FORMAT_DISK}")
+        shut_down()
+        until(f"{machine.name} to shut down", lambda: not machine.is_on(), timeout=600)
+        machine.power_on()
         self.dead_disks.remove(machine.name)
 
     def set_store_reachable(self, is_reachable: bool) -> None:

@@ -73,6 +73,8 @@ class Record:
     heartbeats: list[float] = field(default_factory=list)
     # From the backup that a restore has named, until that restore began.
     restores: list[Span] = field(default_factory=list)
+    # Whether the database is backed up every two minutes.
+    has_frequent_backups: bool = True
     # While all machines were off, or the namespace was deleted.
     closures: list[Span] = field(default_factory=list)
     # The orders in the database at the end; None if the year did not get there.

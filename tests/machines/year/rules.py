@@ -6,6 +6,7 @@ from itertools import pairwise
 from harness.manifests import Object
 from harness.shop import Request
 
+from .pager import MISSING_HEARTBEAT_SECONDS
 from .plan import BAD_RELEASES, Event
 from .record import ORDERS, STATELESS, Record, Rule, Span, Violation
 
@@ -21,6 +22,8 @@ RULES: dict[Rule, str] = {
     "outage": "under five minutes of outage",
 }
 OUTAGE_SECONDS_MAX = 300
+# Backups are two minutes apart. An accident can prevent some, and a restore begins minutes after it.
+BACKUP_AGE_SECONDS_MAX = 900
 NOTIFIED_AFTER_SECONDS = 120
 HEARTBEAT_SECONDS = 60
 # A finding waits a minute to be sent, and messages are a minute apart.
@@ -55,14 +58,22 @@ TRUE_CODES: dict[Event, set[str]] = {
     Event.PARTITION: MACHINE_IS_AWAY | {"no-quorum"},
     Event.POWER_CUT: {"no-quorum", "workload-down"},
     Event.FULL_DISK: {"disk-filling", "disk-full", "node-disk-pressure", "workload-down"},
-    Event.DEAD_DISK: {"volume-degraded", "workload-down", "store-backup-failed"},
+    Event.DEAD_DISK: MACHINE_IS_AWAY | {"volume-degraded"},
     Event.STORE_AWAY: {"store-backup-failed", "store-drill-failed", "store-prune-failed", "backup-failed"},
     Event.LOST_SITE: {"heartbeat-paused", "workload-down"},
 }
 
 
 def judge(record: Record) -> list[Violation]:
-    checks = _failed_planned_requests, _lost_orders, missing_notifications, _false_notifications, _long_outage
+    checks = (
+        _failed_planned_requests,
+        _lost_orders,
+        _old_backups,
+        missing_notifications,
+        _false_notifications,
+        _false_silences,
+        _long_outage,
+    )
     return [violation for check in checks for violation in check(record)] + record.violations
 
 
@@ -134,6 +145,25 @@ def _lost_orders(record: Record) -> list[Violation]:
     return [Violation("orders", f"Lost orders: {len(lost)}, acknowledged from {first} to {last}.")]
 
 
+def _old_backups(record: Record) -> list[Violation]:
+    """A restore excuses the orders since its backup, so backups that have stopped would excuse all of them."""
+    if not record.has_frequent_backups:
+        return []
+    violations = []
+    for restore in record.restores:
+        age = restore.end - restore.start
+        if age - _seconds_during(record, Event.STORE_AWAY, restore) > BACKUP_AGE_SECONDS_MAX:
+            text = f"The restore at {record.describe(restore.end)} has named a backup that is {age:.0f} s old."
+            violations.append(Violation("orders", text))
+    return violations
+
+
+def _seconds_during(record: Record, event: Event, span: Span) -> float:
+    """How much of a span belongs to events of one kind."""
+    spans = [episode.span for episode in record.episodes if episode.event is event]
+    return sum(max(0, min(span.end, other.end) - max(span.start, other.start)) for other in spans)
+
+
 def _critical_findings(record: Record) -> list[tuple[str, str, Span]]:
     """The code, subject and time of each critical finding that consecutive observations have had."""
     found = []
@@ -162,9 +192,10 @@ def _is_reported(record: Record, code: str, subject: str, time: float) -> bool:
     return bool(events) and events[-1] != "resolved"
 
 
-def _misses_a_heartbeat(record: Record, span: Span) -> bool:
+def _silences(record: Record, span: Span, seconds: float) -> list[Span]:
+    """The parts of a span that have no heartbeat for longer than this."""
     times = [span.start, *filter(span.contains, record.heartbeats), span.end]
-    return any(later - earlier > 1.5 * HEARTBEAT_SECONDS for earlier, later in pairwise(times))
+    return [Span(earlier, later) for earlier, later in pairwise(times) if later - earlier > seconds]
 
 
 def missing_notifications(record: Record) -> list[Violation]:
@@ -173,7 +204,7 @@ def missing_notifications(record: Record) -> list[Violation]:
         due = span.start + NOTIFIED_AFTER_SECONDS
         if span.end < due or _is_reported(record, code, subject, due):
             continue
-        if code == "no-master-answers" and _misses_a_heartbeat(record, span):
+        if code == "no-master-answers" and _silences(record, span, 1.5 * HEARTBEAT_SECONDS):
             continue
         text = f"{code} {subject} lasted {span.end - span.start:.0f} s from {record.describe(span.start)}"
         violations.append(Violation("notified", f"{text}, and was not notified within two minutes."))
@@ -204,6 +235,17 @@ def _false_notifications(record: Record) -> list[Violation]:
         if notification["event"] == "new" and not _is_true(record, notification):
             moment = record.describe(notification["received"])
             violations.append(Violation("truthful", f"{notification['code']} at {moment}: {notification['message']}"))
+    return violations
+
+
+def _false_silences(record: Record) -> list[Violation]:
+    """A missing heartbeat calls the operator, as a notification does."""
+    violations = []
+    for silence in _silences(record, record.span, MISSING_HEARTBEAT_SECONDS):
+        seconds = silence.end - silence.start
+        if seconds - _seconds_during(record, Event.LOST_SITE, silence) > MISSING_HEARTBEAT_SECONDS:
+            text = f"No heartbeat came for {seconds:.0f} s from {record.describe(silence.start)}."
+            violations.append(Violation("truthful", text))
     return violations
 
 

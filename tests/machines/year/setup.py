@@ -24,8 +24,12 @@ MASTER_SETTINGS = "stateMibMax: 256"
 MASTER_SETTINGS_FOR_GUESTS = "timers: {nodeGraceMs: 10000}"
 # Nodes would keep a removed image for ten minutes, which is two months of this year.
 NODE_SETTINGS = "imageCleanup: {minAgeSeconds: 10}"
-# A sixth of this applies while the database writes. At 6 MiB a second, a synchronization takes a guest's whole processor.
-NODE_SETTINGS_FOR_GUESTS = "replicas: {syncRate: 12Mi}"
+NODE_SETTINGS_FOR_GUESTS = (
+    # A sixth of this rate applies while the database writes. At 6 MiB a second, a guest's whole processor is busy.
+    "replicas: {syncRate: 12Mi}",
+    # An emulated machine that starts a pod during a synchronization can miss the default lease of 20 s.
+    "failover: {leaseSeconds: 60}",
+)
 # Releases follow each other too quickly for the five minutes of the checklist.
 PROVEN_AFTER = "30s"
 CHECKLIST = "start/production.md"
@@ -41,7 +45,8 @@ def prepare(console: Console, fleet: Fleet, machine: Machine) -> None:
     console.run("barque doctor --live-restore", on=machine)
     if isinstance(machine, Guest):
         add_disk(machine, VOLUMES)
-        machine.run(f"echo '{NODE_SETTINGS_FOR_GUESTS}' >>/etc/barque/node.yaml")
+        for setting in NODE_SETTINGS_FOR_GUESTS:
+            machine.run(f"echo '{setting}' >>/etc/barque/node.yaml")
         console.run(f"kubectl taint node {machine.name} {DATABASE_TAINT}:NoSchedule")
     _configure(machine, "node", NODE_SETTINGS)
     if machine in fleet.masters:
