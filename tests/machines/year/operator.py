@@ -8,7 +8,7 @@ import re
 import time
 from datetime import datetime
 
-from harness.cluster import join_command
+from harness.cluster import is_ready, join_command
 from harness.fleet import Fleet
 from harness.lab import DISPOSABLE
 from harness.machine import Machine
@@ -87,7 +87,7 @@ class Operator:
                 return bool(self.take_release_back(printed(finding["remedy"], "barque why")))
             case "replicas-share-node":
                 self._console.run(printed(finding["remedy"], "barque rebalance"))
-            case "store-backup-failed" if self._premises.is_store_reachable and not self._premises.faults():
+            case "store-backup-failed" if self._can_back_up():
                 self._console.run(printed(finding["remedy"], "barque backup list"))
                 self._back_up()
             case "heartbeat-paused":
@@ -121,6 +121,12 @@ class Operator:
         self._restore(restore)
         # The newest backup may lack the table, and the next restore would take it.
         self._back_up()
+
+    def _can_back_up(self) -> bool:
+        """A repaired machine needs some seconds to be Ready again, and a backup of its claims fails until then."""
+        if not self._premises.is_store_reachable or self._premises.faults():
+            return False
+        return all(is_ready(node) for node in self._fleet.items("nodes"))
 
     def _back_up(self) -> None:
         self._console.run(documented("operate/backups.md", "Verify the backups", "barque backup now"))
