@@ -23,7 +23,8 @@ TARGET_SECONDS = 15
 @contextmanager
 def ingress(cluster: Cluster, address: str) -> Iterator[None]:
     """Enables the Ingress controller at a floating address. A relay to the Service `web` stands in for Traefik."""
-    probes = "mkdir /tmp/loaded; touch /tmp/ping /tmp/loaded/ingresses; httpd -p 9000 -h /tmp"
+    # The pod that writes the Ingresses' status has no writable /tmp.
+    probes = "cd /dev/shm; mkdir loaded; touch ping loaded/ingresses; httpd -p 9000 -h /dev/shm"
     command = json.dumps(["sh", "-c", f"{probes}; nc -ll -p 80 -e nc web.{cluster.namespace} 80 & {IDLE}"])
     build = f"id=$(docker create {SHELL} true); docker commit -c 'CMD {command}' $id {PROXY_IMAGE}; docker rm $id"
     on_each(cluster.nodes, lambda node: node.run(build))
