@@ -20,6 +20,8 @@ PROFILE = """profile no-tmp flags=(attach_disconnected) {
   deny /tmp/** w,
 }
 """
+# A script that runs out of memory once its container has the file /tmp/go.
+HOG_ON_REQUEST = "until [ -e /tmp/go ]; do sleep 1; done; tail /dev/zero; exit 0"
 
 
 def limits(memory: str, cpu: str = "1") -> Object:
@@ -41,9 +43,14 @@ def status(pod: Object, container: str = "main") -> Object:
     return next(entry for entry in statuses if entry["name"] == container)
 
 
+def container_id(pod: Object, container: str = "main") -> str:
+    uri: str = status(pod, container)["containerID"]
+    return uri.split("://")[1]
+
+
 def scope(pod: Object, container: str = "main") -> str:
     """Returns the systemd unit of a container."""
-    return f"docker-{status(pod, container)['containerID'].split('://')[1]}.scope"
+    return f"docker-{container_id(pod, container)}.scope"
 
 
 def cgroup(pod: Object, container: str = "main") -> str:
@@ -123,8 +130,8 @@ def test_a_memory_limit_kills_the_whole_container_also_after_a_resize_and_a_relo
     cluster, guest = lab.pair(), lab.guest()
     assert not condition(cluster.get(f"node {guest.name}"), "LimitsNotEnforced")
     cluster.apply(hog(guest))
-    script = "until [ -e /tmp/go ]; do sleep 1; done; tail /dev/zero; exit 0"
-    pod = cluster.start(guest_pod(guest, "sized", script, container=limits("32Mi", "500m"), restartPolicy="Never"))
+    sized = guest_pod(guest, "sized", HOG_ON_REQUEST, container=limits("32Mi", "500m"), restartPolicy="Never")
+    pod = cluster.start(sized)
     settings = f"cd {cgroup(pod)}; cat cpu.max memory.max memory.swap.max memory.oom.group"
     assert (found := guest.out(settings).split()) == ["50000", "100000", str(32 << 20), "0", "1"], found
     resize(cluster, "sized", "48Mi", "750m")
@@ -134,6 +141,31 @@ def test_a_memory_limit_kills_the_whole_container_also_after_a_resize_and_a_relo
     guest.run(f"touch {process(pod)}/root/tmp/go")
     for name in "hog", "sized":
         assert (exited := terminated(cluster, name)) == ("OOMKilled", 137), (name, exited)
+
+
+def test_an_oom_kill_that_docker_misses_is_reported(lab: Lab) -> None:
+    """containerd's shim is stopped until systemd has removed the cgroup, which otherwise happens only now and then."""
+    cluster, guest = lab.pair(), lab.guest()
+    missed = cluster.start(guest_pod(guest, "missed", HOG_ON_REQUEST, container=limits("32Mi"), restartPolicy="Never"))
+    directory = guest.out(f"echo {cgroup(missed)}")
+    main = guest.out(f"echo {process(missed)}")
+    shim = guest.out(f"sed -n 's/^PPid:\\s*//p' {main}/status")
+    assert (name := guest.out(f"cat /proc/{shim}/comm")) == "containerd-shim", name
+    guest.run(f"kill -STOP {shim}")
+    try:
+        guest.run(f"touch {main}/root/tmp/go")
+        until("systemd to remove the cgroup", lambda: not guest.succeeds(f"test -d {directory}"), every=2)
+    finally:
+        guest.run(f"kill -CONT {shim}")
+    exited = terminated(cluster, "missed")
+    inspected = json.loads(guest.out(f"docker inspect {container_id(missed)}"))
+    assert not inspected[0]["State"]["OOMKilled"], "Docker saw the kill, so the journal was not needed"
+    assert exited == ("OOMKilled", 137), exited
+
+    # The journal's entry about one container must not count for another.
+    killed = cluster.start(guest_pod(guest, "killed", container=limits("32Mi"), restartPolicy="Never"))
+    guest.run(f"echo 1 >{cgroup(killed)}/cgroup.kill")
+    assert (exited := terminated(cluster, "killed")) == ("Error", 137), exited
 
 
 def test_privileged_and_confined_containers(lab: Lab) -> None:

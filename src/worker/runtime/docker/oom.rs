@@ -3,6 +3,10 @@
 //! containerd reports a kill by the kernel and the exit as two events, in either order. Where the exit comes first, the
 //! engine lists the container with `OOMKilled: false`: newer engines for a moment, 20.10 for good. Its `oom` event comes
 //! in both cases, so the engine's recent events decide about a container that ended by SIGKILL.
+//!
+//! With the systemd cgroup driver there may be no event at all: systemd removes the empty cgroup, and containerd can be
+//! too late to read the count of kills from it. systemd reads that count first and logs the kill, so its journal
+//! decides where the events do not.
 
 use super::engine::Docker;
 use crate::Exit;
@@ -12,15 +16,30 @@ use bollard::query_parameters::EventsOptions;
 use futures::StreamExt;
 use jiff::Timestamp;
 use std::collections::HashMap;
+use std::process::Stdio;
+use tokio::process::Command;
 use tracing::warn;
 
 const SIGKILL: i32 = 9;
+
+/// Matches systemd's journal entry about a unit in which the kernel killed a process (`SD_MESSAGE_UNIT_OUT_OF_MEMORY`).
+/// Only systemd itself can write an entry with `_PID=1`.
+const OOM_ENTRY: [&str; 2] = ["MESSAGE_ID=fe6faa94e7774663a0da52717891d8ef", "_PID=1"];
 
 impl Docker {
     /// Whether the kernel killed a container for lack of memory. Waits only where a SIGKILL of a moment ago has no known
     /// sender: one that was sent through the engine is among its events already.
     pub(crate) async fn oom_killed(&self, id: &str, exit: &Exit) -> bool {
         let Some((since, until)) = event_window(exit, base::clock::now()) else { return exit.oom_killed };
+        if let Some(oom_killed) = self.verdict_of_events(id, since, until).await {
+            return oom_killed;
+        }
+        let driver = self.detected().await.ok().and_then(|detected| detected.cgroup_driver);
+        driver.is_some_and(|driver| driver.systemd) && Box::pin(journal_shows_oom_kill(id, since)).await
+    }
+
+    /// The [`verdict`] of the first event of a container that has one.
+    async fn verdict_of_events(&self, id: &str, since: Timestamp, until: Timestamp) -> Option<bool> {
         let filter = |key: &str, values: &[&str]| (key.to_owned(), values.iter().map(ToString::to_string).collect());
         let filters = HashMap::from([filter("container", &[id]), filter("event", &["oom", "kill"])]);
         let text = |time: Timestamp| Some(format!("{}.{:09}", time.as_second(), time.subsec_nanosecond()));
@@ -30,16 +49,32 @@ impl Docker {
             let mut events = client.events(Some(options)).boxed();
             while let Some(event) = events.next().await {
                 if let Some(oom_killed) = verdict(&event?) {
-                    return Ok(oom_killed);
+                    return Ok(Some(oom_killed));
                 }
             }
-            Ok(false)
+            Ok(None)
         };
         self.call("reading a container's events", QUERY_DEADLINE, call).await.unwrap_or_else(|error| {
-            warn!(id, %error, "failed to check whether container was OOM-killed, assuming it was not");
-            false
+            warn!(id, %error, "failed to read the engine's events, so an OOM kill may show as an error");
+            None
         })
     }
+}
+
+/// Whether systemd has logged a kill for lack of memory in the scope of a container. `since` excludes an earlier run
+/// of a container that was restarted by hand.
+async fn journal_shows_oom_kill(id: &str, since: Timestamp) -> bool {
+    let mut command = Command::new("journalctl");
+    command.args(["--system", "--quiet", "--lines=1", "--output=cat", &format!("--since=@{}", since.as_second())]);
+    command.args(OOM_ENTRY).arg(format!("UNIT=docker-{id}.scope")).stdin(Stdio::null()).kill_on_drop(true);
+    let error = match base::within(QUERY_DEADLINE, "journalctl", command.output()).await {
+        Ok(Ok(output)) if output.status.success() => return !output.stdout.is_empty(),
+        Ok(Ok(output)) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    warn!(id, error, "failed to read systemd's journal, so an OOM kill may show as an error");
+    false
 }
 
 /// The time in which an event about the cause of this exit can lie; `None` where the inspection says all.
