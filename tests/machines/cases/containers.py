@@ -146,6 +146,7 @@ def test_a_memory_limit_kills_the_whole_container_also_after_a_resize_and_a_relo
 def test_an_oom_kill_that_docker_misses_is_reported(lab: Lab) -> None:
     """containerd's shim is stopped until systemd has removed the cgroup, which otherwise happens only now and then."""
     cluster, guest = lab.pair(), lab.guest()
+    killed = cluster.start(guest_pod(guest, "killed", container=limits("32Mi"), restartPolicy="Never"))
     missed = cluster.start(guest_pod(guest, "missed", HOG_ON_REQUEST, container=limits("32Mi"), restartPolicy="Never"))
     directory = guest.out(f"echo {cgroup(missed)}")
     main = guest.out(f"echo {process(missed)}")
@@ -162,8 +163,7 @@ def test_an_oom_kill_that_docker_misses_is_reported(lab: Lab) -> None:
     assert not inspected[0]["State"]["OOMKilled"], "Docker saw the kill, so the journal was not needed"
     assert exited == ("OOMKilled", 137), exited
 
-    # The journal's entry about one container must not count for another.
-    killed = cluster.start(guest_pod(guest, "killed", container=limits("32Mi"), restartPolicy="Never"))
+    # The journal's entry about one container must not count for another that ran at the same time.
     guest.run(f"echo 1 >{cgroup(killed)}/cgroup.kill")
     assert (exited := terminated(cluster, "killed")) == ("Error", 137), exited
 
